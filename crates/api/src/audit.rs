@@ -48,15 +48,15 @@ impl<'a> AuditedAction<'a> {
 pub fn record(
     api: &Api,
     caller: &Caller,
-    deed: AuditedAction<'_>,
+    audited: AuditedAction<'_>,
     request: &Request<'_>,
     admitted: &mut Admitted,
 ) -> ApiResult<()> {
     // Voters do not trust audit entries from a worker, though they accept its events.
-    if admitted.txn.is_empty() || api.config.upwards.is_some() {
+    if admitted.txn.is_empty() || api.config.upstream.is_some() {
         return Ok(());
     }
-    append(&api.config.node, caller, deed, request, admitted)?;
+    append(&api.config.node, caller, audited, request, admitted)?;
     Ok(())
 }
 
@@ -64,44 +64,44 @@ pub fn record(
 pub fn append(
     node: &str,
     caller: &Caller,
-    deed: AuditedAction<'_>,
+    audited: AuditedAction<'_>,
     request: &Request<'_>,
     admitted: &mut Admitted,
 ) -> novacron_model::Result<()> {
     let project = request.project.map(|project| project.meta.uid);
-    let family = key::prefix_of(deed.kind, deed.scope, project) + deed.name;
+    let object_key = key::prefix_of(audited.kind, audited.scope, project) + audited.name;
     let txn = &mut admitted.txn;
-    let before = request.at.get(&family).and_then(|record| Stored::read(record.value.get()));
-    let written = txn.puts.iter().rev().find(|put| put.key.as_str() == family);
-    let gone = txn.deletes.iter().any(|key| key.as_str() == family);
+    let before = request.at.get(&object_key).and_then(|record| Stored::read(record.value.get()));
+    let written = txn.puts.iter().rev().find(|put| put.key.as_str() == object_key);
+    let deleted = txn.deletes.iter().any(|key| key.as_str() == object_key);
     let after = match written {
         Some(put) => Stored::read(put.value.get()),
-        None if gone => None,
+        None if deleted => None,
         None => before.clone(),
     };
-    let object = after.as_ref().or(before.as_ref()).and_then(|known| known.reference(deed.kind));
-    let also = others(txn.puts.iter().map(|put| &put.key).chain(&txn.deletes), &family);
+    let object = after.as_ref().or(before.as_ref()).and_then(|known| known.reference(audited.kind));
+    let also = other_objects(txn.puts.iter().map(|put| &put.key).chain(&txn.deletes), &object_key);
     let entry = AuditEntry {
         object,
         changes: changes::between(before.as_ref(), after.as_ref()),
         also,
         task: admitted.task,
-        ..entry(node, caller, &deed.action(), request.now, AuditResult::Done)
+        ..entry(node, caller, &audited.action(), request.now, AuditResult::Done)
     };
     // A transaction that only frees space must still count as one with the audit entry added.
     txn.frees = txn.only_frees();
-    txn.tell(STREAM, KEEP, &entry)
+    txn.append_entry(STREAM, KEEP, &entry)
 }
 
 /// Writes entries that are part of no other transaction.
 async fn write(api: &Api, entries: impl IntoIterator<Item = AuditEntry>) {
     let mut txn = Txn::new();
-    let told = entries.into_iter().try_for_each(|entry| txn.tell(STREAM, KEEP, &entry));
-    let told = match told {
+    let result = entries.into_iter().try_for_each(|entry| txn.append_entry(STREAM, KEEP, &entry));
+    let result = match result {
         Ok(()) => api.store.commit(txn).await.map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
-    if let Err(error) = told {
+    if let Err(error) = result {
         tracing::warn!(error, "failed to write audit entries");
     }
 }
@@ -158,23 +158,23 @@ impl Stored {
         Some(ObjectRef { kind: kind.to_owned(), project, name, uid })
     }
 
-    fn is_going(&self) -> bool {
+    fn is_deleting(&self) -> bool {
         self.meta.get("deleting").is_some_and(|deleting| !deleting.is_null())
     }
 }
 
 /// The other objects whose spec is written or deleted, such as `volume/web-root`. Tasks are
 /// recorded separately.
-fn others<'a>(keys: impl Iterator<Item = &'a Key>, own: &str) -> Vec<String> {
+fn other_objects<'a>(keys: impl Iterator<Item = &'a Key>, target_key: &str) -> Vec<String> {
     let name = |key: &Key| {
         let mut parts = key.as_str().split('/');
         let (kind, _scope, name) = (parts.next()?, parts.next()?, parts.next()?);
-        let meant = key.section().is_none() && key.as_str() != own && kind != Task::KIND;
-        meant.then(|| format!("{kind}/{name}"))
+        let included = key.section().is_none() && key.as_str() != target_key && kind != Task::KIND;
+        included.then(|| format!("{kind}/{name}"))
     };
     let mut names: Vec<String> = keys.filter_map(name).collect();
     names.sort();
     names.dedup();
-    names.truncate(changes::MOST);
+    names.truncate(changes::ITEMS_MAX);
     names
 }

@@ -1,4 +1,4 @@
-//! What the server is told when it starts.
+//! The API server's configuration.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -16,46 +16,46 @@ use crate::keys::Keys;
 use crate::nodes::{NoPeers, Nodes, Upstream};
 use crate::rate_limit::RateLimits;
 
-/// Everything that [`crate::serve`] needs beside the store and the gateway.
+/// Everything that [`crate::serve`] needs besides the store and the gateway.
 #[derive(Clone)]
 pub struct ApiConfig {
     /// TCP addresses; port 0 lets the system choose.
     pub listen: Vec<SocketAddr>,
     /// Holds `api.sock` and `tls/`.
     pub data_dir: PathBuf,
-    /// Further names under which browsers may reach this server.
+    /// Additional host names under which clients may reach this server.
     pub hosts: Vec<String>,
-    /// Where browsers find this server, if that is not the first address.
+    /// The URL for links, if it differs from the first listen address.
     pub public_url: Option<String>,
-    /// A group of the host whose members may use the socket beside root and the daemon's user.
+    /// A host group whose members may use the socket, in addition to root and the daemon's user.
     pub group: Option<String>,
-    /// Certificate chain and key to serve with, in place of the own CA's.
+    /// A certificate chain and key to use instead of those issued by the built-in CA.
     pub tls: Option<TlsFiles>,
-    /// The node that answers, for `GET /v1/system`.
+    /// The name of this node, for `GET /v1/system`.
     pub node: String,
     /// Hosts and guests are simulated.
     pub simulated: bool,
-    /// Seal secrets on their way into the store; a node without a copy of the state has none.
+    /// The data keys that encrypt stored secrets; a worker has none.
     pub keys: Option<Arc<dyn Keys>>,
-    /// Free space of the store's disk, and whether only deletes are taken.
+    /// Free space on the store's disk, and whether it accepts only deletions.
     pub store_space: StoreSpace,
-    /// The whole state, as a file to begin anew from.
+    /// Produces a state backup.
     pub backup: Backup,
-    /// The way to the APIs of other nodes.
+    /// Connects to the APIs of other nodes.
     pub nodes: Arc<dyn Nodes>,
-    /// On a node without a copy of the state: the way to those that have one.
-    pub upwards: Option<Arc<dyn Upstream>>,
-    /// The cluster as it is now; unless set, of a server that no other can join.
+    /// On a worker: connects to the API of a member with a replica.
+    pub upstream: Option<Arc<dyn Upstream>>,
+    /// Live cluster state. Defaults to a standalone server.
     pub cluster: Arc<dyn Cluster>,
-    /// What the streams have told; unless set, no more than the store itself keeps.
+    /// The history of the streams. Defaults to the entries that the store retains.
     pub history: Option<Arc<dyn History>>,
-    /// How often it may be asked.
+    /// Request rate limits.
     pub rates: RateLimits,
-    /// VMs that `/metrics` shows at most.
+    /// Maximum number of VMs in `/metrics`.
     pub metrics_vms: usize,
     /// The files of the web console; none by default.
     pub console: ConsoleFiles,
-    /// Raised by the caller once the store is ready; until then everything answers 503.
+    /// Set by the caller once the store is ready; until then API requests return 503.
     pub readiness: Readiness,
 }
 
@@ -90,9 +90,11 @@ impl ApiConfig {
             simulated: false,
             keys,
             store_space: Arc::new(|| (Bytes(0), false)),
-            backup: Arc::new(|| Err(Error::unsupported("this server makes no backups"))),
+            backup: Arc::new(|| {
+                Err(Error::unsupported("this server does not support state backups"))
+            }),
             nodes: Arc::new(NoPeers),
-            upwards: None,
+            upstream: None,
             history: None,
             rates: RateLimits::default(),
             metrics_vms: 1000,
@@ -111,7 +113,7 @@ impl fmt::Debug for ApiConfig {
     }
 }
 
-/// Whether the store can answer. Clones share one state.
+/// Whether the store is ready. Clones share the flag.
 #[derive(Debug, Clone, Default)]
 pub struct Readiness(Arc<AtomicBool>);
 

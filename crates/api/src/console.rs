@@ -53,13 +53,13 @@ fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response
     let find = |path: &str| files.iter().find(|(name, _)| *name == path).map(|(_, data)| *data);
     let plain = find(path)?;
     let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
-    let takes = |name: &str| {
+    let accepts = |name: &str| {
         let mut names = accepted.unwrap_or_default().split(',');
-        names.any(|each| each.split(';').next().unwrap_or_default().trim() == name)
+        names.any(|encoding| encoding.split(';').next().unwrap_or_default().trim() == name)
     };
     let encoded = ENCODINGS
         .into_iter()
-        .filter(|(name, _)| takes(name))
+        .filter(|(name, _)| accepts(name))
         .find_map(|(name, end)| Some((name, find(&format!("{path}{end}"))?)));
     let cache =
         if path.starts_with(HASHED) { "public, max-age=31536000, immutable" } else { "no-cache" };

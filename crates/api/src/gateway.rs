@@ -1,4 +1,4 @@
-//! The way from the API into the node that runs a VM or holds an image.
+//! The API's interface to the node that runs a VM or holds an image.
 
 use std::fs::File;
 
@@ -23,7 +23,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 pub type ByteStream = BoxStream<'static, Result<Bytes>>;
 
-/// A file on its way out.
+/// A file download.
 pub struct Content {
     /// In bytes.
     pub size: u64,
@@ -32,13 +32,13 @@ pub struct Content {
 
 #[async_trait]
 pub trait Gateway: Send + Sync + 'static {
-    /// The live serial line; first come up to `replay` bytes of what was printed before.
+    /// Opens the serial console, after replaying up to `replay` bytes of earlier output.
     async fn serial(&self, vm: &Object<Vm>, replay: u64) -> Result<Box<dyn Duplex>>;
 
     /// An RFB connection.
     async fn screen(&self, vm: &Object<Vm>) -> Result<Box<dyn Duplex>>;
 
-    /// The newest `tail` bytes, then, if `follow`, what comes until the reader goes.
+    /// The last `tail` bytes of a log; with `follow`, also new output until the stream is dropped.
     async fn log(
         &self,
         vm: &Object<Vm>,
@@ -47,7 +47,7 @@ pub trait Gateway: Send + Sync + 'static {
         follow: bool,
     ) -> Result<ByteStream>;
 
-    /// The log of a node's daemon since its start, as [`Gateway::log`] gives a VM's.
+    /// The log of a node's daemon since it started; see [`Gateway::log`].
     async fn node_log(&self, node: &Object<Node>, tail: u64, follow: bool) -> Result<ByteStream>;
 
     async fn exec(&self, vm: &Object<Vm>, exec: ExecRequest) -> Result<ExecResult>;
@@ -66,7 +66,7 @@ pub trait Gateway: Send + Sync + 'static {
 
     async fn pull(&self, vm: &Object<Vm>, path: &str) -> Result<ByteStream>;
 
-    /// One file with what a volume holds, or one of its snapshots.
+    /// Exports a volume, or one of its snapshots, as one file.
     async fn export_volume(
         &self,
         volume: &Object<Volume>,
@@ -74,11 +74,11 @@ pub trait Gateway: Send + Sync + 'static {
         into: DiskFormat,
     ) -> Result<Content>;
 
-    /// A whole VM, or what one of its snapshots holds, as a bundle that can be imported.
+    /// Exports a VM, or one of its snapshots, as a bundle that can be imported.
     async fn export_vm(&self, vm: &Object<Vm>, snapshot: Option<&str>) -> Result<Content>;
 
-    /// Takes the content of an image whose source is `upload`; returns once all bytes have
-    /// arrived. The import goes on as the image's task.
+    /// Receives the content of an image whose source is `upload`. Returns once all bytes have
+    /// arrived; the import continues as the image's task.
     async fn upload(
         &self,
         image: &Object<Image>,
@@ -86,12 +86,12 @@ pub trait Gateway: Send + Sync + 'static {
         content: ByteStream,
     ) -> Result<()>;
 
-    /// Takes what a client on this machine has opened as the content of an image; returns once the
-    /// import has ended, well or not, which the image's task tells.
+    /// Imports an image from a file that a local client has opened. Returns once the import has
+    /// ended; the image's task reports the result.
     async fn upload_file(&self, image: &Object<Image>, file: File) -> Result<()>;
 
-    /// Takes a part of the content, which begins at `offset` of `total` bytes. What has come stays
-    /// when the connection breaks.
+    /// Receives the part at `offset` of an upload of `total` bytes. Received data is kept if the
+    /// connection breaks.
     async fn upload_part(
         &self,
         image: &Object<Image>,
@@ -100,32 +100,33 @@ pub trait Gateway: Send + Sync + 'static {
         content: ByteStream,
     ) -> Result<Uploaded>;
 
-    /// How far an image's upload has come.
+    /// The progress of an image's upload.
     async fn uploaded(&self, image: &Object<Image>) -> Result<Uploaded>;
 
     /// The images that can be imported by name.
     async fn catalogue(&self) -> Result<Catalogue>;
 
-    /// What a VM has used since a moment within the last hour; nothing is known of one that did not
-    /// run where it is placed.
-    async fn vm_hour(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory>;
+    /// A VM's metrics since `from`, within the last hour. Empty if it has not run on its current
+    /// node.
+    async fn vm_history(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory>;
 
-    /// What each of these VMs uses, in their order; nothing is known of one whose node cannot be
-    /// asked.
+    /// The latest metrics of these VMs, in the same order. Empty for a VM whose node is
+    /// unreachable.
     async fn vm_readings(&self, vms: &[Object<Vm>]) -> Vec<Reading>;
 
-    async fn node_hour(&self, node: &Object<Node>, from: Time) -> Result<MetricHistory>;
+    async fn node_history(&self, node: &Object<Node>, from: Time) -> Result<MetricHistory>;
 
     async fn node_readings(&self, nodes: &[Object<Node>]) -> Vec<Reading>;
 
-    /// Progress of what runs now, by the uid of the object worked on.
+    /// Progress of the running operation on the object with this uid.
     fn live(&self, target: Uuid) -> Option<Live>;
 
-    /// The same as one node knows it, which may be far away: then from a moment after the first question on.
+    /// Like [`Gateway::live`], for an operation on `node`. Progress from a remote node is available
+    /// shortly after the first call.
     fn live_on(&self, _node: &Name, target: Uuid) -> Option<Live> {
         self.live(target)
     }
 
-    /// Raised with every change of any progress.
+    /// Incremented whenever any progress changes.
     fn live_changes(&self) -> watch::Receiver<u64>;
 }

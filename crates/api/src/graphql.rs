@@ -65,8 +65,8 @@ pub fn routes(api: &Arc<Api>) -> Router<Arc<Api>> {
 pub fn schema(api: Arc<Api>) -> Result<Schema, SchemaError> {
     let types = types::Types::new();
     let builder = Schema::build("Query", Some("Mutation"), Some("Subscription"));
-    let answers = subscription::change_types().into_iter().chain(mutation::created_types());
-    let builder = answers.fold(builder, SchemaBuilder::register);
+    let result_types = subscription::change_types().into_iter().chain(mutation::created_types());
+    let builder = result_types.fold(builder, SchemaBuilder::register);
     types
         .register(builder)
         .register(query::root(&types))
@@ -123,20 +123,20 @@ async fn subscribe(
 }
 
 /// An object as the value of a field.
-fn shown(shown: &RenderedObject) -> async_graphql::Result<Option<FieldValue<'static>>> {
-    Ok(Some(FieldValue::owned_any(shown.value().map_err(failed)?)))
+fn object_value(object: &RenderedObject) -> async_graphql::Result<Option<FieldValue<'static>>> {
+    Ok(Some(FieldValue::owned_any(object.value().map_err(failed)?)))
 }
 
 /// Converts a REST result to a field value.
-fn answered(
-    answer: ApiResult<impl serde::Serialize>,
+fn json_value(
+    result: ApiResult<impl serde::Serialize>,
 ) -> async_graphql::Result<Option<FieldValue<'static>>> {
-    Ok(Some(FieldValue::owned_any(serde_json::to_value(answer.map_err(failed)?)?)))
+    Ok(Some(FieldValue::owned_any(serde_json::to_value(result.map_err(failed)?)?)))
 }
 
 /// Converts an API error to a GraphQL error, with the problem's fields as extensions.
-fn failed(refusal: ApiError) -> async_graphql::Error {
-    let ApiError { status, error, .. } = refusal;
+fn failed(api_error: ApiError) -> async_graphql::Error {
+    let ApiError { status, error, .. } = api_error;
     async_graphql::Error::new(error.message.clone()).extend_with(|_, extensions| {
         extensions.set("status", status.as_u16());
         let code = serde_json::to_value(error.code).ok();

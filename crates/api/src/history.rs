@@ -44,32 +44,37 @@ impl History for Streams {
         before: u64,
         limit: usize,
     ) -> Result<Vec<ChainEntry>> {
-        let at = self.0.snapshot();
-        let meant = |line: &ChainEntry| {
-            line.sequence < before && filter.matches(&EntryAttributes::of(stream, line.entry.get()))
+        let state = self.0.snapshot();
+        let matches = |chained: &ChainEntry| {
+            chained.sequence < before
+                && filter.matches(&EntryAttributes::of(stream, chained.entry.get()))
         };
-        let mut lines: Vec<ChainEntry> = at.lines(stream.name(), 0).filter(meant).collect();
-        lines.reverse();
-        lines.truncate(limit);
-        Ok(lines)
+        let mut entries: Vec<ChainEntry> =
+            state.chain_entries(stream.name(), 0).filter(matches).collect();
+        entries.reverse();
+        entries.truncate(limit);
+        Ok(entries)
     }
 
     async fn after(&self, stream: Stream, sequence: u64, limit: usize) -> Result<Vec<ChainEntry>> {
-        Ok(self.0.snapshot().lines(stream.name(), sequence).take(limit).collect())
+        Ok(self.0.snapshot().chain_entries(stream.name(), sequence).take(limit).collect())
     }
 
     async fn verify(&self, stream: Stream, expected: Vec<Head>) -> Result<Verification> {
-        let mut inspection = Verifier::expecting(expected);
-        self.0.snapshot().lines(stream.name(), 0).for_each(|line| inspection.look(&line));
-        Ok(inspection.end())
+        let mut verifier = Verifier::expecting(expected);
+        self.0
+            .snapshot()
+            .chain_entries(stream.name(), 0)
+            .for_each(|chained| verifier.check_entry(&chained));
+        Ok(verifier.end())
     }
 }
 
 /// Verifies a stream's retained history against the `expected` checkpoint and against the newest
 /// hash in the cluster state, which does not depend on this node's disk.
 pub async fn verify(api: &Api, stream: Stream, expected: Option<Head>) -> Result<Verification> {
-    let at = api.store.snapshot();
-    let newest = at.stream(stream.name(), 0).next_back();
+    let state = api.store.snapshot();
+    let newest = state.stream(stream.name(), 0).next_back();
     let newest = newest.map(|entry| Head { sequence: entry.sequence, hash: entry.hash });
     api.history.verify(stream, expected.into_iter().chain(newest).collect()).await
 }

@@ -9,7 +9,7 @@ use novacron_control::cluster::member::version;
 use novacron_model::cluster::keyring::KeyStatus;
 use novacron_model::{DataKey, Error, Keyring, Member, Object, Result, Scope};
 use novacron_store::Key;
-use novacron_store::version::SHARING;
+use novacron_store::version::SSO_AND_KEY_ROTATION;
 
 use crate::audit::AuditedAction;
 use crate::auth::Caller;
@@ -42,7 +42,7 @@ impl Keys for Keyring {
     }
 }
 
-fn kept(api: &Api) -> Result<&Arc<dyn Keys>> {
+fn key_store(api: &Api) -> Result<&Arc<dyn Keys>> {
     let none =
         || Error::unsupported("this node is a worker: it has no data key and no user database");
     api.config.keys.as_ref().ok_or_else(none)
@@ -50,7 +50,7 @@ fn kept(api: &Api) -> Result<&Arc<dyn Keys>> {
 
 /// All keys, for decrypting secrets.
 pub(crate) fn ring(api: &Api) -> Result<&Keyring> {
-    Ok(kept(api)?.ring())
+    Ok(key_store(api)?.ring())
 }
 
 /// The active key, which encrypts secrets and signs sessions.
@@ -64,18 +64,18 @@ pub(crate) fn status(api: &Api) -> ApiResult<KeyStatus> {
 
 /// Activates a new key and re-encrypts all secrets with it.
 pub(crate) async fn rotate(api: &Api, caller: &Caller) -> ApiResult<KeyStatus> {
-    let deed = |verb| AuditedAction { kind: "system", scope: Scope::Cluster, verb, name: "" };
-    let (key, keys) = (DataKey::new(entropy::random_bytes()?), kept(api)?);
-    version::require(&api.store.snapshot(), SHARING, "another data key")?;
+    let audited = |verb| AuditedAction { kind: "system", scope: Scope::Cluster, verb, name: "" };
+    let (key, keys) = (DataKey::new(entropy::random_bytes()?), key_store(api)?);
+    version::require(&api.store.snapshot(), SSO_AND_KEY_ROTATION, "another data key")?;
     let holders = data_key::holders(&api.store.snapshot());
     keys.distribute(&key, &holders).await?;
-    commit::admitted(api, caller, deed("rotate-key"), None, |request| {
+    commit::admitted(api, caller, audited("rotate-key"), None, |request| {
         Ok((data_key::switch(request, &key, &holders)?, ()))
     })
     .await?;
     let mut next = Some(Key::new(""));
     while let Some(from) = next {
-        let resealed = commit::admitted(api, caller, deed("reseal"), None, |request| {
+        let resealed = commit::admitted(api, caller, audited("reseal"), None, |request| {
             Ok(data_key::reseal(request, keys.ring(), &from)?)
         });
         next = resealed.await?.0;

@@ -1,11 +1,11 @@
 //! REST, GraphQL, authentication, streams and the console's static files.
 //!
-//! Everything here translates: a request becomes a call of `control`'s admission and a commit, an
-//! object of the store becomes JSON. What must reach into a node (serial lines, files, uploads)
-//! goes through a [`Gateway`]; how the cluster is now, a [`Cluster`] knows.
+//! This crate only translates: a request becomes a call to admission in `control` and a commit, and
+//! a stored object becomes JSON. Operations that need a node (consoles, files, uploads) go through
+//! a [`Gateway`]; live cluster state comes from a [`Cluster`].
 //!
 //! ```text
-//!  server ─▶ relay ─▶ auth::guard ─▶ access ─▶ rest, graphql ─▶ resource ─▶ control's admission ─▶ store
+//!  server ─▶ relay ─▶ auth::guard ─▶ authz ──▶ rest, graphql ─▶ resource ─▶ control's admission ─▶ store
 //!                                                    └────────▶ watch ◀─────────────────────────────┘
 //! ```
 
@@ -44,13 +44,13 @@ pub use entropy::sha256_hex;
 pub use gateway::Gateway;
 pub use history::{History, Streams};
 pub use keys::Keys;
-pub use nodes::{Nodes, Upstream, ask};
+pub use nodes::{Nodes, Upstream, get_from_node};
 pub use openapi::openapi;
 pub use rate_limit::RateLimits;
 pub use server::names::is_public_url;
-pub use server::{ForMembers, ServerHandle, serve};
+pub use server::{MemberApi, ServerHandle, serve};
 
-/// The cookie that lets a browser in, for a quarter of an hour.
+/// The cookie with a browser's access token, valid for 15 minutes.
 pub const SESSION_COOKIE: &str = "novacron_session";
-/// The cookie that renews it.
+/// The cookie with a browser's refresh token.
 pub const REFRESH_COOKIE: &str = "novacron_refresh";

@@ -90,5 +90,5 @@ pub async fn observe(request: Request, next: Next) -> Response {
 
 fn method_label(method: &str) -> &'static str {
     let known = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
-    known.into_iter().find(|each| *each == method).unwrap_or("OTHER")
+    known.into_iter().find(|name| *name == method).unwrap_or("OTHER")
 }

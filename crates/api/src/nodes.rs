@@ -22,8 +22,13 @@ pub trait Nodes: Send + Sync + 'static {
     async fn connect(&self, node: &str) -> Result<Box<dyn Duplex>>;
 }
 
-/// Sends a `GET` to another member's API as node `own` and returns the whole body.
-pub async fn ask(nodes: &dyn Nodes, node: &str, own: &str, path: &str) -> Result<Bytes> {
+/// Sends a `GET` to another member's API as `local_node` and returns the whole body.
+pub async fn get_from_node(
+    nodes: &dyn Nodes,
+    node: &str,
+    local_node: &str,
+    path: &str,
+) -> Result<Bytes> {
     let failed = |error: &dyn std::fmt::Display| {
         Error::unavailable(format!("node \"{node}\" does not answer: {error}"))
     };
@@ -33,14 +38,14 @@ pub async fn ask(nodes: &dyn Nodes, node: &str, own: &str, path: &str) -> Result
     tokio::spawn(connection);
     let request = Request::get(path)
         .header(header::HOST, "node")
-        .header(CALLER, caller_header(&Caller::of_node(own))?)
+        .header(CALLER, caller_header(&Caller::of_node(local_node))?)
         .body(Body::empty());
     let request = request.map_err(|error| Error::internal(error.to_string()))?;
-    let answer = sender.send_request(request).await.map_err(|error| failed(&error))?;
-    if !answer.status().is_success() {
-        return Err(failed(&answer.status()));
+    let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
+    if !response.status().is_success() {
+        return Err(failed(&response.status()));
     }
-    let body = answer.into_body().collect().await.map_err(|error| failed(&error))?;
+    let body = response.into_body().collect().await.map_err(|error| failed(&error))?;
     Ok(body.to_bytes())
 }
 

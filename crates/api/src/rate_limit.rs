@@ -50,13 +50,13 @@ enum LimitKey {
 
 /// Counts a request against its address, before authentication.
 pub(crate) fn of_address(api: &Api, address: IpAddr) -> ApiResult<()> {
-    let asker = LimitKey::Address(Source::address(address));
-    api.limiter.take(&[(asker, api.config.rates.address)], Instant::now())
+    let key = LimitKey::Address(Source::address(address));
+    api.limiter.take(&[(key, api.config.rates.address)], Instant::now())
 }
 
 /// Counts a request that contacts an identity provider; the limit is 1/50 of the address rate.
-pub(crate) fn of_sign_in(api: &Api, visitor: ClientInfo) -> ApiResult<()> {
-    let limit = visitor
+pub(crate) fn of_sign_in(api: &Api, client_info: ClientInfo) -> ApiResult<()> {
+    let limit = client_info
         .source()
         .map(|from| (LimitKey::SignIn(from), api.config.rates.address.div_ceil(50)));
     api.limiter.take(limit.as_slice(), Instant::now())
@@ -66,8 +66,8 @@ pub(crate) fn of_sign_in(api: &Api, visitor: ClientInfo) -> ApiResult<()> {
 /// outsiders can neither consume nor observe a project's quota.
 pub(crate) fn of_caller(api: &Api, caller: &Caller, project: Option<&str>) -> ApiResult<()> {
     let Credential::Token(token) = &caller.credential else { return Ok(()) };
-    let (at, rates, user) = (api.store.snapshot(), api.config.rates, caller.user.as_ref());
-    let holders = [
+    let (state, rates, user) = (api.store.snapshot(), api.config.rates, caller.user.as_ref());
+    let subjects = [
         user.map(|user| QuotaSubject::User(user.name.clone())),
         project.and_then(|name| ProjectName::new(name).ok()).map(QuotaSubject::Project),
         project
@@ -79,8 +79,9 @@ pub(crate) fn of_caller(api: &Api, caller: &Caller, project: Option<&str>) -> Ap
     ];
     let mut limits = vec![(LimitKey::Token(token.uid), rates.token)];
     limits.extend(user.map(|user| (LimitKey::User(user.uid), rates.user)));
-    for holder in holders.into_iter().flatten() {
-        limits.extend(quota::requests(&at, &holder).map(|rate| (LimitKey::Quota(holder), rate)));
+    for subject in subjects.into_iter().flatten() {
+        limits
+            .extend(quota::requests(&state, &subject).map(|rate| (LimitKey::Quota(subject), rate)));
     }
     api.limiter.take(&limits, Instant::now())
 }
@@ -100,13 +101,13 @@ impl Limiter {
     fn take(&self, limits: &[(LimitKey, u32)], now: Instant) -> ApiResult<()> {
         let mut ledger = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut next = Vec::new();
-        for (asker, rate) in limits.iter().filter(|(_, rate)| *rate > 0) {
-            let from = ledger.due.get(asker).map_or(now, |due| now.max(*due));
+        for (key, rate) in limits.iter().filter(|(_, rate)| *rate > 0) {
+            let from = ledger.due.get(key).map_or(now, |due| now.max(*due));
             let due = from + Duration::from_secs(1) / *rate;
             if due > now + BURST {
-                return Err(too_many(asker, *rate));
+                return Err(too_many(key, *rate));
             }
-            next.push((asker.clone(), due));
+            next.push((key.clone(), due));
         }
         ledger.due.extend(next);
         if ledger.due.len() > 2 * ledger.kept {
@@ -117,18 +118,18 @@ impl Limiter {
     }
 }
 
-fn too_many(asker: &LimitKey, rate: u32) -> ApiError {
-    let (who, setting) = match asker {
+fn too_many(key: &LimitKey, rate: u32) -> ApiError {
+    let (limited, setting) = match key {
         LimitKey::Address(_) | LimitKey::SignIn(_) => {
             ("an address".to_owned(), "`[rates] address`")
         }
         LimitKey::Token(_) => ("a token or session".to_owned(), "`[rates] token`"),
         LimitKey::User(_) => ("a user".to_owned(), "`[rates] user`"),
-        LimitKey::Quota(holder) => (holder.display_name(), "the quota"),
+        LimitKey::Quota(subject) => (subject.display_name(), "the quota"),
     };
     let error = Error::new(
         Code::TooMany,
-        format!("too many requests: {who} is limited to {rate} per second"),
+        format!("too many requests: {limited} is limited to {rate} per second"),
     );
     // Every rate is at least one request per second.
     ApiError::from(error.hint(format!("send fewer requests, or raise {setting}"))).retry_after(1)
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_is_taken_and_then_the_rate() {
+    fn burst_is_allowed_and_then_the_rate_applies() {
         let (limiter, start) = (Limiter::default(), Instant::now());
         let taken = |limits: &[(LimitKey, u32)], seconds| {
             let now = start + Duration::from_secs(seconds);
@@ -152,14 +153,14 @@ mod tests {
         let user = (LimitKey::User(Uuid::nil()), 8);
         let one = [user.clone(), (token(1), 5)];
         assert_eq!(taken(&one, 0), 50);
-        assert_eq!(taken(&[user, (token(2), 5)], 0), 30, "what the first has left");
+        assert_eq!(taken(&[user, (token(2), 5)], 0), 30, "the rest of the user's allowance");
         assert_eq!(taken(&one, 1), 5);
-        assert_eq!(taken(&one, 3600), 50, "nothing is saved up");
+        assert_eq!(taken(&one, 3600), 50, "idle time does not raise the burst");
         assert_eq!(taken(&[(token(3), 0)], 3600), 1000);
     }
 
     #[test]
-    fn who_owes_nothing_is_forgotten() {
+    fn idle_keys_are_pruned() {
         let (limiter, start) = (Limiter::default(), Instant::now());
         for number in 0..1000 {
             limiter

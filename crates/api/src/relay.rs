@@ -26,33 +26,33 @@ use crate::state::Api;
 #[derive(Debug, Clone, Copy)]
 pub struct RelayedCaller;
 
-enum Way {
-    Here,
-    Up,
+enum Destination {
+    Local,
+    Upstream,
     /// Handle locally, if a member with a replica authorizes the caller.
-    Asked,
+    LocalIfAuthorized,
 }
 
 pub async fn relay(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
-    let Some(upwards) = api.config.upwards.clone() else { return next.run(request).await };
-    match way(&api, &request) {
-        Err(refusal) => return refusal.into_response(),
-        Ok(Way::Here) => {}
-        Ok(Way::Up) => return relay_upstream(&api, &*upwards, request).await,
-        Ok(Way::Asked) => {
-            let mut asked = Request::new(Body::empty());
+    let Some(upstream) = api.config.upstream.clone() else { return next.run(request).await };
+    match destination(&api, &request) {
+        Err(api_error) => return api_error.into_response(),
+        Ok(Destination::Local) => {}
+        Ok(Destination::Upstream) => return relay_upstream(&api, &*upstream, request).await,
+        Ok(Destination::LocalIfAuthorized) => {
+            let mut check = Request::new(Body::empty());
             // This node's metrics cover all tenants, so they need the permission to read nodes.
             let metrics = request.uri().path() == "/metrics";
-            let question = if metrics { "/v1/nodes?limit=1" } else { "/v1/session" };
-            *asked.uri_mut() = axum::http::Uri::from_static(question);
+            let check_path = if metrics { "/v1/nodes?limit=1" } else { "/v1/session" };
+            *check.uri_mut() = axum::http::Uri::from_static(check_path);
             for name in [header::HOST, header::AUTHORIZATION, header::COOKIE] {
                 if let Some(value) = request.headers().get(&name) {
-                    asked.headers_mut().insert(name, value.clone());
+                    check.headers_mut().insert(name, value.clone());
                 }
             }
-            let answer = relay_upstream(&api, &*upwards, asked).await;
-            if !answer.status().is_success() {
-                return answer;
+            let response = relay_upstream(&api, &*upstream, check).await;
+            if !response.status().is_success() {
+                return response;
             }
             request.extensions_mut().insert(RelayedCaller);
         }
@@ -60,21 +60,21 @@ pub async fn relay(State(api): State<Arc<Api>>, mut request: Request, next: Next
     next.run(request).await
 }
 
-fn way(api: &Api, request: &Request) -> ApiResult<Way> {
+fn destination(api: &Api, request: &Request) -> ApiResult<Destination> {
     let path = request.uri().path();
-    let own = matches!(path, "/v1/system" | "/metrics");
-    let signed = request.headers().contains_key(header::AUTHORIZATION);
+    let about_this_node = matches!(path, "/v1/system" | "/metrics");
+    let has_token = request.headers().contains_key(header::AUTHORIZATION);
     match request.extensions().get::<Peer>() {
-        _ if !guard::is_inside(path) => Ok(Way::Here),
+        _ if !guard::is_api_path(path) => Ok(Destination::Local),
         Some(Peer::Tcp { local, .. }) => {
             origin::check(api, *local, request)?;
-            Ok(if own { Way::Asked } else { Way::Up })
+            Ok(if about_this_node { Destination::LocalIfAuthorized } else { Destination::Upstream })
         }
-        Some(Peer::Unix { .. }) if signed && !own => Ok(Way::Up),
+        Some(Peer::Unix { .. }) if has_token && !about_this_node => Ok(Destination::Upstream),
         Some(Peer::Unix { .. }) => {
             let reading = [Method::GET, Method::HEAD].contains(request.method());
-            if reading || is_order_to(&api.config.node, path) {
-                return Ok(Way::Here);
+            if reading || is_own_node_command(&api.config.node, path) {
+                return Ok(Destination::Local);
             }
             let message =
                 format!("node \"{}\" is a worker and has no user database", api.config.node);
@@ -83,27 +83,27 @@ fn way(api: &Api, request: &Request) -> ApiResult<Way> {
                 .hint("set NOVACRON_TOKEN to a token from `novacron token create` on a voter")
                 .into())
         }
-        _ => Ok(Way::Here),
+        _ => Ok(Destination::Local),
     }
 }
 
 /// Whether the path is a command that a host may send to its own node around shutdown.
-fn is_order_to(node: &str, path: &str) -> bool {
-    let order = path.strip_prefix("/v1/nodes/").and_then(|rest| rest.strip_prefix(node));
-    matches!(order, Some("/stop-guests" | "/start-guests"))
+fn is_own_node_command(node: &str, path: &str) -> bool {
+    let command = path.strip_prefix("/v1/nodes/").and_then(|rest| rest.strip_prefix(node));
+    matches!(command, Some("/stop-guests" | "/start-guests"))
 }
 
-async fn relay_upstream(api: &Arc<Api>, upwards: &dyn Upstream, mut request: Request) -> Response {
+async fn relay_upstream(api: &Arc<Api>, upstream: &dyn Upstream, mut request: Request) -> Response {
     let address = address_of(&request).and_then(|it| HeaderValue::from_str(&it.to_string()).ok());
     request.headers_mut().remove(ADDRESS);
     if let Some(address) = address {
         request.headers_mut().insert(ADDRESS, address);
     }
-    let passed = async {
-        let stream = upwards.connect().await?;
+    let relayed = async {
+        let stream = upstream.connect().await?;
         exchange(api, stream, request, None).await
     };
-    passed.await.unwrap_or_else(|error| {
+    relayed.await.unwrap_or_else(|error| {
         ApiError::from(
             error.hint("`novacron cluster status` on a voter shows which nodes are reachable"),
         )

@@ -50,7 +50,7 @@ pub fn to_json<T: Serialize>(value: &T) -> ApiResult<Box<RawValue>> {
 /// The result of a create or update.
 #[derive(Debug, Clone)]
 pub struct Written {
-    pub shown: RenderedObject,
+    pub rendered: RenderedObject,
     /// The task that applies it, if there is one.
     pub task: Option<Uuid>,
 }
@@ -92,7 +92,7 @@ pub trait Operations: Send + Sync {
     fn show(
         &self,
         api: &Api,
-        at: &Snapshot,
+        state: &Snapshot,
         records: &[&Record],
     ) -> ApiResult<Option<RenderedObject>>;
 
@@ -127,14 +127,14 @@ pub trait Operations: Send + Sync {
 }
 
 /// The uid of a project by its name.
-pub fn project_uid(at: &Snapshot, name: &str) -> ApiResult<Uuid> {
+pub fn project_uid(state: &Snapshot, name: &str) -> ApiResult<Uuid> {
     ProjectName::new(name).map_err(|error| ApiError::malformed(error.at("project")))?;
-    Ok(object::expect::<Project>(at, None, name)?.meta.uid)
+    Ok(object::expect::<Project>(state, None, name)?.meta.uid)
 }
 
 /// The scope part of a target's key.
-pub fn scope_uid(at: &Snapshot, project: Option<&str>) -> ApiResult<Option<Uuid>> {
-    project.map(|name| project_uid(at, name)).transpose()
+pub fn scope_uid(state: &Snapshot, project: Option<&str>) -> ApiResult<Option<Uuid>> {
+    project.map(|name| project_uid(state, name)).transpose()
 }
 
 /// Reads one object, authorized and redacted for the caller.
@@ -145,19 +145,24 @@ pub fn read(
     target: Target<'_>,
 ) -> ApiResult<RenderedObject> {
     visibility::authorize_object(api, caller, row, "read", target)?;
-    let at = api.store.snapshot();
-    let shown = get(api, &at, row, target)?;
-    match Visibility::of(&at, caller) {
-        None => Ok(shown),
-        Some(sight) => sight.redact(row.kind, shown),
+    let state = api.store.snapshot();
+    let rendered = get(api, &state, row, target)?;
+    match Visibility::of(&state, caller) {
+        None => Ok(rendered),
+        Some(visibility) => visibility.redact(row.kind, rendered),
     }
 }
 
 /// Reads one object.
-pub fn get(api: &Api, at: &Snapshot, row: &Row, target: Target<'_>) -> ApiResult<RenderedObject> {
+pub fn get(
+    api: &Api,
+    state: &Snapshot,
+    row: &Row,
+    target: Target<'_>,
+) -> ApiResult<RenderedObject> {
     row.ops.check_name(target.name)?;
-    let scope = scope_uid(at, target.project)?;
-    let family = format!("{}{}", row.ops.prefix(scope), target.name);
-    let shown = row.ops.show(api, at, &at.object_records(&family))?;
-    shown.ok_or_else(|| Error::not_found(row.kind, target.name).into())
+    let scope = scope_uid(state, target.project)?;
+    let object_key = format!("{}{}", row.ops.prefix(scope), target.name);
+    let rendered = row.ops.show(api, state, &state.object_records(&object_key))?;
+    rendered.ok_or_else(|| Error::not_found(row.kind, target.name).into())
 }

@@ -1,7 +1,7 @@
 //! VM and node metrics for REST, GraphQL and Prometheus: the gateway's readings plus capacities.
 
 use novacron_model::monitoring::metrics::{
-    FigureList, FigureSummary, Figures, MetricHistory, POINTS, Reading, STEP,
+    MetricHistory, MetricSeries, MetricSummary, MetricSummaryList, POINTS, Reading, STEP,
 };
 use novacron_model::{Bytes, Error, Name, Node, Object, Seconds, Time, Vm};
 use novacron_store::object;
@@ -17,18 +17,18 @@ use crate::state::Api;
 pub const NAMES_MAX: usize = 200;
 
 /// A VM's metrics for the last hour, or since `from`.
-pub async fn of_vm(api: &Api, target: Target<'_>, from: Option<Time>) -> ApiResult<Figures> {
+pub async fn of_vm(api: &Api, target: Target<'_>, from: Option<Time>) -> ApiResult<MetricSeries> {
     let vm = guests::vm(api, target)?;
-    let hour = api.gateway.vm_hour(&vm, from.unwrap_or_else(an_hour_ago)).await?;
-    Ok(with_capacity(size_of_vm(&vm), hour))
+    let history = api.gateway.vm_history(&vm, from.unwrap_or_else(an_hour_ago)).await?;
+    Ok(with_capacity(size_of_vm(&vm), history))
 }
 
 /// A node's metrics for the last hour, or since `from`.
-pub async fn of_node(api: &Api, name: &str, from: Option<Time>) -> ApiResult<Figures> {
+pub async fn of_node(api: &Api, name: &str, from: Option<Time>) -> ApiResult<MetricSeries> {
     Typed::<Node>::OPERATIONS.check_name(name)?;
     let node = object::expect::<Node>(&api.store.snapshot(), None, name)?;
-    let hour = api.gateway.node_hour(&node, from.unwrap_or_else(an_hour_ago)).await?;
-    Ok(with_capacity(size_of_node(&node), hour))
+    let history = api.gateway.node_history(&node, from.unwrap_or_else(an_hour_ago)).await?;
+    Ok(with_capacity(size_of_node(&node), history))
 }
 
 /// The latest metrics of the named VMs (skipping unknown names), or of all VMs in the project.
@@ -36,11 +36,11 @@ pub async fn of_vms(
     api: &Api,
     project: Option<&str>,
     names: Option<&[String]>,
-) -> ApiResult<FigureList> {
-    let at = api.store.snapshot();
-    let scope = scope_uid(&at, project)?;
+) -> ApiResult<MetricSummaryList> {
+    let state = api.store.snapshot();
+    let scope = scope_uid(&state, project)?;
     let vms = match names {
-        None => object::list::<Vm>(&at, scope),
+        None => object::list::<Vm>(&state, scope),
         Some(names) if names.len() > NAMES_MAX => {
             return Err(bad("names", &format!("more than {NAMES_MAX}")));
         }
@@ -48,23 +48,23 @@ pub async fn of_vms(
             let check = |name: &String| Typed::<Vm>::OPERATIONS.check_name(name);
             names.iter().try_for_each(check)?;
             // Skip VMs that cannot be read.
-            let get = |name: &String| object::get::<Vm>(&at, scope, name).ok().flatten();
+            let get = |name: &String| object::get::<Vm>(&state, scope, name).ok().flatten();
             names.iter().filter_map(get).collect()
         }
     };
     let readings = api.gateway.vm_readings(&vms).await;
-    let each = vms.iter().zip(readings);
-    let items = each.map(|(vm, reading)| summary(&vm.meta.name, size_of_vm(vm), reading));
-    Ok(FigureList { step: Seconds(STEP), items: items.collect::<ApiResult<_>>()? })
+    let pairs = vms.iter().zip(readings);
+    let items = pairs.map(|(vm, reading)| summary(&vm.meta.name, size_of_vm(vm), reading));
+    Ok(MetricSummaryList { step: Seconds(STEP), items: items.collect::<ApiResult<_>>()? })
 }
 
 /// The latest metrics of all nodes.
-pub async fn of_nodes(api: &Api) -> ApiResult<FigureList> {
+pub async fn of_nodes(api: &Api) -> ApiResult<MetricSummaryList> {
     let nodes = object::list::<Node>(&api.store.snapshot(), None);
     let readings = api.gateway.node_readings(&nodes).await;
-    let each = nodes.iter().zip(readings);
-    let items = each.map(|(node, reading)| summary(&node.meta.name, size_of_node(node), reading));
-    Ok(FigureList { step: Seconds(STEP), items: items.collect::<ApiResult<_>>()? })
+    let pairs = nodes.iter().zip(readings);
+    let items = pairs.map(|(node, reading)| summary(&node.meta.name, size_of_node(node), reading));
+    Ok(MetricSummaryList { step: Seconds(STEP), items: items.collect::<ApiResult<_>>()? })
 }
 
 /// Parses the `since` parameter.
@@ -86,18 +86,18 @@ pub fn size_of_node(node: &Object<Node>) -> (u32, Bytes) {
     node.status.report.as_ref().map_or((0, Bytes(0)), |report| (report.cpus, report.memory))
 }
 
-fn with_capacity((cpus, memory_max): (u32, Bytes), hour: MetricHistory) -> Figures {
-    let MetricHistory { now, points } = hour;
-    Figures { step: Seconds(STEP), cpus, memory_max, now, points }
+fn with_capacity((cpus, memory_max): (u32, Bytes), history: MetricHistory) -> MetricSeries {
+    let MetricHistory { now, points } = history;
+    MetricSeries { step: Seconds(STEP), cpus, memory_max, now, points }
 }
 
 fn summary(
     name: &str,
     (cpus, memory_max): (u32, Bytes),
     reading: Reading,
-) -> ApiResult<FigureSummary> {
+) -> ApiResult<MetricSummary> {
     let name = Name::new(name).map_err(|error: Error| ApiError::from(error))?;
-    Ok(FigureSummary { name, cpus, memory_max, now: reading.now, trend: reading.trend })
+    Ok(MetricSummary { name, cpus, memory_max, now: reading.now, trend: reading.trend })
 }
 
 fn an_hour_ago() -> Time {

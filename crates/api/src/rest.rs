@@ -43,7 +43,7 @@ pub fn routes() -> Router<Arc<Api>> {
         .route("/v1/usage", get(usage::show))
         .route("/v1/projects/{project}/usage", get(usage::show))
         .route("/v1/nodes/{name}/logs", get(logs::of_node))
-        .route("/v1/nodes/{name}/what-if-down", get(placement::without))
+        .route("/v1/nodes/{name}/what-if-down", get(placement::node_down))
         .route("/v1/nodes/{name}/what-if-drained", get(placement::drained))
         .route("/v1/watch", get(watch::watch))
         .route("/v1/cluster", get(system::cluster))
@@ -60,8 +60,8 @@ pub fn routes() -> Router<Arc<Api>> {
         .route("/readyz", get(system::readyz))
         .route("/metrics", get(crate::metrics::show))
         .route("/ca.pem", get(system::ca))
-        .route("/v1/{*rest}", axum::routing::any(nothing_here))
-        .route("/v1", axum::routing::any(nothing_here))
+        .route("/v1/{*rest}", axum::routing::any(not_found))
+        .route("/v1", axum::routing::any(not_found))
         .method_not_allowed_fallback(method_not_allowed)
 }
 
@@ -147,7 +147,7 @@ fn guests() -> Router<Arc<Api>> {
         )
 }
 
-async fn nothing_here() -> ApiError {
+async fn not_found() -> ApiError {
     Error::new(Code::NotFound, "there is nothing at this path")
         .hint("/v1/openapi.json lists the available paths")
         .into()

@@ -70,8 +70,8 @@ impl ServerHandle {
     }
 
     /// The handler for connections from other members.
-    pub fn for_members(&self) -> ForMembers {
-        ForMembers(self.serving.clone())
+    pub fn member_api(&self) -> MemberApi {
+        MemberApi(self.serving.clone())
     }
 
     /// The token that ends the server when it is cancelled.
@@ -82,9 +82,9 @@ impl ServerHandle {
 
 /// Serves the API to other members of the cluster.
 #[derive(Debug, Clone)]
-pub struct ForMembers(connection::Serving);
+pub struct MemberApi(connection::Serving);
 
-impl ForMembers {
+impl MemberApi {
     /// Serves HTTP/1.1 to a member, which identifies the caller in a header.
     pub async fn serve(&self, stream: impl Duplex + 'static) {
         self.0.clone().member(stream, Peer::Member).await;
@@ -176,7 +176,7 @@ fn router(api: Arc<Api>) -> Router {
             )))
         }))
         .layer(middleware::from_fn(metrics::observe))
-        .layer(middleware::from_fn_with_state(api.clone(), trace::follow));
+        .layer(middleware::from_fn_with_state(api.clone(), trace::propagate));
     security_headers()
         .into_iter()
         .fold(guarded, |router, (name, value)| {

@@ -12,7 +12,7 @@ use crate::entropy;
 use crate::state::Api;
 
 const PARENT: HeaderName = HeaderName::from_static("traceparent");
-const ANSWER: HeaderName = HeaderName::from_static("novacron-trace");
+const TRACE_HEADER: HeaderName = HeaderName::from_static("novacron-trace");
 
 tokio::task_local! {
     static REQUEST: (String, Arc<Api>);
@@ -33,7 +33,7 @@ pub fn resume<F: Future>(id: String, api: Arc<Api>, work: F) -> impl Future<Outp
     REQUEST.scope((id, api), work)
 }
 
-pub async fn follow(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
+pub async fn propagate(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let given = request.headers().get(PARENT).and_then(|parent| id(parent.to_str().ok()?));
     let id = given.unwrap_or_else(|| {
         let id = entropy::fresh_uid().simple().to_string();
@@ -43,10 +43,10 @@ pub async fn follow(State(api): State<Arc<Api>>, mut request: Request, next: Nex
         }
         id
     });
-    let answer = HeaderValue::from_str(&id);
+    let header = HeaderValue::from_str(&id);
     let mut response = REQUEST.scope((id, api), next.run(request)).await;
-    if let Ok(answer) = answer {
-        response.headers_mut().insert(ANSWER, answer);
+    if let Ok(header) = header {
+        response.headers_mut().insert(TRACE_HEADER, header);
     }
     response
 }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_ids_in_the_form_of_the_standard_are_taken() {
+    fn only_valid_w3c_trace_ids_are_accepted() {
         let known = "4bf92f3577b34da6a3ce929d0e0e4736";
         assert_eq!(id(&format!("00-{known}-00f067aa0ba902b7-01")).as_deref(), Some(known));
         let zero = format!("00-{}-00f067aa0ba902b7-01", "0".repeat(32));

@@ -1,4 +1,4 @@
-//! `POST …/{name}/{verb}`: from a verb's name and body to `control`'s function.
+//! `POST …/{name}/{verb}`: dispatches a verb and its body to its admission function in `control`.
 
 use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::vm;
@@ -33,17 +33,17 @@ pub async fn perform(
 ) -> ApiResult<RenderedObject> {
     row.ops.check_name(target.name)?;
     visibility::authorize_object(api, caller, row, verb.name, target)?;
-    let order = VerbCommand::read(row.kind, verb.name, body)?;
-    if let VerbCommand::ResetPassword(reset) = &order {
+    let command = VerbCommand::read(row.kind, verb.name, body)?;
+    if let VerbCommand::ResetPassword(reset) = &command {
         return links::invite(api, caller, target, reset).await;
     }
     // Tasks are project-scoped, even those for cluster-scoped objects.
-    let clusters = (verb.answer == route_table::VerbResponse::Task).then_some(project::DEFAULT);
-    let project = target.project.or(clusters);
-    let deed =
+    let task_project = (verb.answer == route_table::VerbResponse::Task).then_some(project::DEFAULT);
+    let project = target.project.or(task_project);
+    let audited =
         AuditedAction { kind: row.kind, scope: row.scope, verb: verb.name, name: target.name };
-    let ((), task) = commit::admitted(api, caller, deed, project, |request| {
-        Ok((order.admit(request, target.name)?, ()))
+    let ((), task) = commit::admitted(api, caller, audited, project, |request| {
+        Ok((command.admit(request, target.name)?, ()))
     })
     .await?;
     match (verb.answer, task) {
@@ -158,12 +158,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_verb_of_the_table_leads_somewhere() {
+    fn every_verb_has_a_handler() {
         for row in route_table::rows() {
             for verb in row.verbs {
                 let body = serde_json::json!({ "volume": "a", "snapshot": "a", "name": "a" });
-                let order = VerbCommand::read(row.kind, verb.name, body);
-                let lost = order.is_err_and(|refusal| refusal.status.is_server_error());
+                let command = VerbCommand::read(row.kind, verb.name, body);
+                let lost = command.is_err_and(|api_error| api_error.status.is_server_error());
                 assert!(!lost, "{} {}", row.kind, verb.name);
             }
         }

@@ -17,32 +17,35 @@ pub async fn backfill(
     oldest: Time,
 ) -> Result<usize> {
     let mut filled = 0;
-    for (before, behind) in to.gaps(stream).await? {
+    for (before, gap_end) in to.gaps(stream).await? {
         let next = to.after(stream, before, 1).await?;
-        if next.iter().any(|line| EntryAttributes::of(stream, line.entry.get()).time < oldest) {
+        if next.iter().any(|chained| EntryAttributes::of(stream, chained.entry.get()).time < oldest)
+        {
             continue;
         }
-        let theirs = hash(from, stream, behind).await?;
-        if theirs.is_none() || theirs != hash(to, stream, behind).await? {
+        let source_hash = hash(from, stream, gap_end).await?;
+        if source_hash.is_none() || source_hash != hash(to, stream, gap_end).await? {
             continue;
         }
-        let (mut at, mut at_start, mut too_old) = (before, before == 0, None);
+        let (mut position, mut at_start, mut too_old) = (before, before == 0, None);
         loop {
-            let mut lines = from.lines(stream, at, BATCH).await?;
-            lines.retain(|line| line.sequence < behind);
-            let Some(last) = lines.last() else { break };
-            at = last.sequence;
-            let old = lines
+            let mut entries = from.entries_after(stream, position, BATCH).await?;
+            entries.retain(|chained| chained.sequence < gap_end);
+            let Some(last) = entries.last() else { break };
+            position = last.sequence;
+            let old = entries
                 .iter()
-                .take_while(|line| EntryAttributes::of(stream, line.entry.get()).time < oldest)
+                .take_while(|chained| {
+                    EntryAttributes::of(stream, chained.entry.get()).time < oldest
+                })
                 .count();
             // In the middle of a history, even old entries are needed to keep the chain intact.
             if at_start {
-                too_old = lines.drain(..old).next_back().or(too_old);
-                at_start = lines.is_empty();
+                too_old = entries.drain(..old).next_back().or(too_old);
+                at_start = entries.is_empty();
             }
-            to.add(stream, &lines).await?;
-            filled += lines.len();
+            to.add(stream, &entries).await?;
+            filled += entries.len();
         }
         // Keep the newest expired entry, as pruning does.
         to.add(stream, too_old.as_slice()).await?;

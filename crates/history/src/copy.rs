@@ -20,7 +20,7 @@ pub(crate) const BATCH: usize = 1024;
 /// A source of stream entries.
 pub trait Source: Sync {
     /// Entries after a sequence number, oldest first.
-    fn lines(
+    fn entries_after(
         &self,
         stream: Stream,
         after: u64,
@@ -31,17 +31,25 @@ pub trait Source: Sync {
 /// A source that a database can follow.
 pub trait Origin: Source {
     /// Sequence numbers of the oldest and the newest entry that it has.
-    fn ends(&self, stream: Stream) -> impl Future<Output = Result<Option<(u64, u64)>>> + Send;
+    fn sequence_range(
+        &self,
+        stream: Stream,
+    ) -> impl Future<Output = Result<Option<(u64, u64)>>> + Send;
 }
 
 impl Source for Snapshot {
-    async fn lines(&self, stream: Stream, after: u64, limit: usize) -> Result<Vec<ChainEntry>> {
-        Ok(Snapshot::lines(self, stream.name(), after).take(limit).collect())
+    async fn entries_after(
+        &self,
+        stream: Stream,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<ChainEntry>> {
+        Ok(self.chain_entries(stream.name(), after).take(limit).collect())
     }
 }
 
 impl Origin for Snapshot {
-    async fn ends(&self, stream: Stream) -> Result<Option<(u64, u64)>> {
+    async fn sequence_range(&self, stream: Stream) -> Result<Option<(u64, u64)>> {
         let mut entries = self.stream(stream.name(), 0).map(|entry| entry.sequence);
         let oldest = entries.next();
         Ok(oldest.map(|oldest| (oldest, entries.next_back().unwrap_or(oldest))))
@@ -49,13 +57,18 @@ impl Origin for Snapshot {
 }
 
 impl Source for Database {
-    async fn lines(&self, stream: Stream, after: u64, limit: usize) -> Result<Vec<ChainEntry>> {
+    async fn entries_after(
+        &self,
+        stream: Stream,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<ChainEntry>> {
         self.after(stream, after, limit).await
     }
 }
 
 impl Origin for Database {
-    async fn ends(&self, stream: Stream) -> Result<Option<(u64, u64)>> {
+    async fn sequence_range(&self, stream: Stream) -> Result<Option<(u64, u64)>> {
         let (oldest, newest) = (self.after(stream, 0, 1).await?, self.newest(stream).await?);
         Ok(oldest.first().zip(newest).map(|(oldest, newest)| (oldest.sequence, newest.sequence)))
     }
@@ -63,14 +76,14 @@ impl Origin for Database {
 
 /// Appends the entries that a database lacks at the end of a stream; returns their count.
 pub async fn copy(from: &impl Origin, to: &Database, stream: Stream, now: Time) -> Result<usize> {
-    let Some(ends) = from.ends(stream).await? else { return Ok(0) };
-    let mut at = common(from, to, stream, ends, now).await?;
+    let Some(sequence_range) = from.sequence_range(stream).await? else { return Ok(0) };
+    let mut position = last_common_entry(from, to, stream, sequence_range, now).await?;
     let mut copied = 0;
-    while at < ends.1 {
-        let lines = from.lines(stream, at, BATCH).await?;
-        let Some(last) = lines.last() else { break };
-        if at > 0 && lines[0].sequence > at + 1 {
-            let (name, first, last) = (stream.name(), at + 1, lines[0].sequence - 1);
+    while position < sequence_range.1 {
+        let entries = from.entries_after(stream, position, BATCH).await?;
+        let Some(last) = entries.last() else { break };
+        if position > 0 && entries[0].sequence > position + 1 {
+            let (name, first, last) = (stream.name(), position + 1, entries[0].sequence - 1);
             tracing::warn!(
                 name,
                 first,
@@ -78,39 +91,39 @@ pub async fn copy(from: &impl Origin, to: &Database, stream: Stream, now: Time) 
                 "the history has a gap: entries were dropped before they were copied"
             );
         }
-        at = last.sequence;
-        to.add(stream, &lines).await?;
-        copied += lines.len();
+        position = last.sequence;
+        to.add(stream, &entries).await?;
+        copied += entries.len();
     }
     Ok(copied)
 }
 
 /// The database's newest entry that is also in the source's history.
-async fn common(
+async fn last_common_entry(
     from: &impl Source,
     to: &Database,
     stream: Stream,
     (oldest, newest): (u64, u64),
     now: Time,
 ) -> Result<u64> {
-    let Some(own) = to.newest(stream).await? else { return Ok(0) };
+    let Some(local_newest) = to.newest(stream).await? else { return Ok(0) };
     // The source may just be behind, like a deposed leader that does not know it yet.
-    let last = own.sequence.min(newest);
+    let last = local_newest.sequence.min(newest);
     let pair = hash(from, stream, last).await?.zip(hash(to, stream, last).await?);
-    if pair.is_none_or(|(theirs, ours)| theirs == ours) {
-        return Ok(own.sequence);
+    if pair.is_none_or(|(source_hash, local_hash)| source_hash == local_hash) {
+        return Ok(local_newest.sequence);
     }
     let (mut same, mut other) = (oldest - 1, last);
     while other - same > 1 {
         let middle = same + (other - same) / 2;
-        let theirs = hash(from, stream, middle).await?;
-        if theirs.is_some() && theirs == hash(to, stream, middle).await? {
+        let source_hash = hash(from, stream, middle).await?;
+        if source_hash.is_some() && source_hash == hash(to, stream, middle).await? {
             same = middle;
         } else {
             other = middle;
         }
     }
-    if same < oldest && !follows(from, to, stream, same).await? {
+    if same < oldest && !chains_to(from, to, stream, same).await? {
         same = 0;
     }
     let name = stream.name();
@@ -124,14 +137,14 @@ async fn common(
 }
 
 /// Whether the source's oldest entry chains to an entry that only the database has.
-async fn follows(from: &impl Source, to: &Database, stream: Stream, last: u64) -> Result<bool> {
-    let first = from.lines(stream, last, 1).await?;
+async fn chains_to(from: &impl Source, to: &Database, stream: Stream, last: u64) -> Result<bool> {
+    let first = from.entries_after(stream, last, 1).await?;
     let before = hash(to, stream, last).await?;
     let pair = first.first().zip(before);
     Ok(pair.is_some_and(|(first, before)| before.then(first.entry.get()) == first.hash))
 }
 
 pub(crate) async fn hash(of: &impl Source, stream: Stream, sequence: u64) -> Result<Option<Hash>> {
-    let lines = of.lines(stream, sequence.saturating_sub(1), 1).await?;
-    Ok(lines.first().filter(|line| line.sequence == sequence).map(|line| line.hash))
+    let entries = of.entries_after(stream, sequence.saturating_sub(1), 1).await?;
+    Ok(entries.first().filter(|chained| chained.sequence == sequence).map(|chained| chained.hash))
 }

@@ -19,14 +19,14 @@ const PRAGMAS: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;";
 
 /// The advisory lock held while migrating a PostgreSQL database. The key is arbitrary, but must be
 /// the same on all nodes.
-const MIGRATING: &str = "SELECT pg_advisory_xact_lock(7600760076007600)";
+const MIGRATION_LOCK: &str = "SELECT pg_advisory_xact_lock(7600760076007600)";
 
 #[derive(Debug, Clone)]
 pub struct Database {
     pub(crate) pool: AnyPool,
     pub(crate) engine: Engine,
     /// The database's name in error messages, without a password.
-    called: String,
+    display_name: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,8 +38,9 @@ pub(crate) enum Engine {
 impl Database {
     /// Opens the embedded SQLite database, creating the file if needed.
     pub async fn file(path: &Path) -> Result<Self> {
-        let called = path.display().to_string();
-        Self::open(&format!("sqlite://{}?mode=rwc", encoded(path)), Engine::Sqlite, called).await
+        let display_name = path.display().to_string();
+        Self::open(&format!("sqlite://{}?mode=rwc", encoded(path)), Engine::Sqlite, display_name)
+            .await
     }
 
     /// Opens a PostgreSQL database: `postgres://USER:PASSWORD@HOST/DATABASE`.
@@ -49,19 +50,20 @@ impl Database {
                 Error::invalid("history.url", "that is not the URL of a PostgreSQL database");
             return Err(error.hint("write postgres://USER:PASSWORD@HOST/DATABASE"));
         }
-        Self::open(url, Engine::Postgres, Self::shown(url)).await
+        Self::open(url, Engine::Postgres, Self::redact_url(url)).await
     }
 
     /// A URL without the parts that may hold a password.
-    pub fn shown(url: &str) -> String {
-        let place = url.split_once("://").map_or(url, |(_, place)| place);
-        let place = place.rsplit_once('@').map_or(place, |(_, place)| place);
-        format!("postgres://{}", place.split('?').next().unwrap_or_default())
+    pub fn redact_url(url: &str) -> String {
+        let location = url.split_once("://").map_or(url, |(_, location)| location);
+        let location = location.rsplit_once('@').map_or(location, |(_, location)| location);
+        format!("postgres://{}", location.split('?').next().unwrap_or_default())
     }
 
-    async fn open(url: &str, engine: Engine, called: String) -> Result<Self> {
+    async fn open(url: &str, engine: Engine, display_name: String) -> Result<Self> {
         install_default_drivers();
-        let options = url.parse::<AnyConnectOptions>().map_err(|error| failed(&called, &error))?;
+        let options =
+            url.parse::<AnyConnectOptions>().map_err(|error| failed(&display_name, &error))?;
         let pool = AnyPoolOptions::new().max_connections(CONNECTIONS).acquire_timeout(TIMEOUT);
         let pool = pool.after_connect(move |connection, _| {
             Box::pin(async move {
@@ -71,8 +73,9 @@ impl Database {
                 Ok(())
             })
         });
-        let pool = pool.connect_with(options).await.map_err(|error| failed(&called, &error))?;
-        Ok(Self { pool, engine, called })
+        let pool =
+            pool.connect_with(options).await.map_err(|error| failed(&display_name, &error))?;
+        Ok(Self { pool, engine, display_name })
     }
 
     pub async fn close(&self) {
@@ -91,21 +94,21 @@ impl Database {
 
     /// Begins a transaction that excludes other migrations.
     pub(crate) async fn migrate(&self) -> Result<Transaction<'static, Any>> {
-        let mut all = self.write().await?;
+        let mut txn = self.write().await?;
         if self.engine == Engine::Postgres {
-            let locked = sqlx::query(MIGRATING).execute(&mut *all).await;
+            let locked = sqlx::query(MIGRATION_LOCK).execute(&mut *txn).await;
             locked.map_err(|error| self.failed(&error))?;
         }
-        Ok(all)
+        Ok(txn)
     }
 
     pub(crate) fn failed(&self, error: &dyn std::fmt::Display) -> Error {
-        failed(&self.called, error)
+        failed(&self.display_name, error)
     }
 }
 
-fn failed(called: &str, error: &dyn std::fmt::Display) -> Error {
-    Error::unavailable(format!("the history in {called} cannot be used: {error}"))
+fn failed(display_name: &str, error: &dyn std::fmt::Display) -> Error {
+    Error::unavailable(format!("the history in {display_name} cannot be used: {error}"))
 }
 
 /// Percent-encodes a path for use in a URL.

@@ -18,21 +18,21 @@ const COLUMNS: [&str; 13] = [
 ];
 
 /// Rows that one statement deletes.
-const SWEEP: i64 = 10_000;
+const DELETE_BATCH: i64 = 10_000;
 
 impl Database {
     /// Adds entries atomically; existing entries are left unchanged.
-    pub async fn add(&self, stream: Stream, lines: &[ChainEntry]) -> Result<()> {
-        let mut all = self.write().await?;
-        let mut rest = lines;
+    pub async fn add(&self, stream: Stream, entries: &[ChainEntry]) -> Result<()> {
+        let mut txn = self.write().await?;
+        let mut rest = entries;
         for size in SIZES {
-            while let Some((some, others)) = rest.split_at_checked(size) {
-                let added = insert(&mut all, stream, some).await;
+            while let Some((batch, others)) = rest.split_at_checked(size) {
+                let added = insert(&mut txn, stream, batch).await;
                 added.map_err(|error| self.failed(&error))?;
                 rest = others;
             }
         }
-        all.commit().await.map_err(|error| self.failed(&error))
+        txn.commit().await.map_err(|error| self.failed(&error))
     }
 
     /// The newest entry.
@@ -60,11 +60,11 @@ impl Database {
         );
         let rows = rows.bind(stream.name()).bind(signed(sequence)).bind(signed(limit as u64));
         let rows = rows.fetch_all(&self.pool).await.map_err(|error| self.failed(&error))?;
-        Ok(rows.iter().map(line).collect())
+        Ok(rows.iter().map(decode_row).collect())
     }
 
     /// Entries before a sequence number that match a filter, newest first.
-    pub async fn found(
+    pub async fn search(
         &self,
         stream: Stream,
         filter: &Filter,
@@ -89,7 +89,7 @@ impl Database {
         let (texts, numbers): (Vec<_>, Vec<_>) = (texts.collect(), numbers.collect());
         let conditions = texts.iter().map(|(column, _)| format!("{column} ="));
         let conditions = conditions.chain(numbers.iter().map(|(column, _)| (*column).to_owned()));
-        let conditions = conditions.zip(3..).map(|(it, place)| format!(" AND {it} ${place}"));
+        let conditions = conditions.zip(3..).map(|(it, position)| format!(" AND {it} ${position}"));
         let sql = format!(
             "SELECT sequence, former, hash, entry FROM entries \
              WHERE stream = $1 AND replaced = 0 AND sequence < $2{} \
@@ -104,7 +104,7 @@ impl Database {
             query = query.bind(number);
         }
         let rows = query.fetch_all(&self.pool).await.map_err(|error| self.failed(&error))?;
-        Ok(rows.iter().map(line).collect())
+        Ok(rows.iter().map(decode_row).collect())
     }
 
     /// The gaps in a stream, as the sequence numbers before and after each. A gap at the start
@@ -125,14 +125,14 @@ impl Database {
     /// theirs.
     pub(crate) async fn mark_replaced(&self, stream: Stream, from: u64, now: Time) -> Result<()> {
         // `replaced` is part of the key, so two replacements at the same time get distinct values.
-        let aside = sqlx::query(
+        let statement = sqlx::query(
             "UPDATE entries SET replaced = ( \
                  SELECT CASE WHEN max(replaced) >= $1 THEN max(replaced) + 1 ELSE $1 END \
                  FROM entries WHERE stream = $2 \
              ) WHERE stream = $2 AND replaced = 0 AND sequence >= $3",
         );
-        let aside = aside.bind(now.0.max(1)).bind(stream.name()).bind(signed(from));
-        aside.execute(&self.pool).await.map(drop).map_err(|error| self.failed(&error))
+        let statement = statement.bind(now.0.max(1)).bind(stream.name()).bind(signed(from));
+        statement.execute(&self.pool).await.map(drop).map_err(|error| self.failed(&error))
     }
 
     /// Deletes entries older than `before`, except the newest of them. That one marks where the
@@ -145,30 +145,30 @@ impl Database {
     }
 
     async fn prune_stream(&self, stream: Stream, before: i64) -> sqlx::Result<()> {
-        let aside = "DELETE FROM entries WHERE stream = $1 AND replaced > 0 AND replaced < $2";
-        sqlx::query(aside).bind(stream.name()).bind(before).execute(&self.pool).await?;
-        let young = "SELECT sequence FROM entries WHERE stream = $1 AND replaced = 0 AND time >= $2 \
-            ORDER BY sequence LIMIT 1";
+        let statement = "DELETE FROM entries WHERE stream = $1 AND replaced > 0 AND replaced < $2";
+        sqlx::query(statement).bind(stream.name()).bind(before).execute(&self.pool).await?;
+        let unexpired = "SELECT sequence FROM entries WHERE stream = $1 AND replaced = 0 \
+             AND time >= $2 ORDER BY sequence LIMIT 1";
         let last = "SELECT sequence FROM entries WHERE stream = $1 AND replaced = 0 \
             ORDER BY sequence DESC LIMIT 1";
-        let young = sqlx::query(young).bind(stream.name()).bind(before);
-        let stays = match young.fetch_optional(&self.pool).await? {
-            Some(young) => Some(number(&young, 0).saturating_sub(1)),
+        let unexpired = sqlx::query(unexpired).bind(stream.name()).bind(before);
+        let keep_from = match unexpired.fetch_optional(&self.pool).await? {
+            Some(unexpired) => Some(number(&unexpired, 0).saturating_sub(1)),
             None => sqlx::query(last)
                 .bind(stream.name())
                 .fetch_optional(&self.pool)
                 .await?
                 .map(|last| number(&last, 0)),
         };
-        let Some(stays) = stays.map(signed) else { return Ok(()) };
+        let Some(keep_from) = keep_from.map(signed) else { return Ok(()) };
         loop {
             let first = "SELECT sequence FROM entries WHERE stream = $1 AND replaced = 0 \
                 ORDER BY sequence LIMIT 1";
             let first = sqlx::query(first).bind(stream.name()).fetch_one(&self.pool).await?;
-            let upto = stays.min(signed(number(&first, 0)) + SWEEP);
+            let upto = keep_from.min(signed(number(&first, 0)) + DELETE_BATCH);
             let sweep = "DELETE FROM entries WHERE stream = $1 AND replaced = 0 AND sequence < $2";
             sqlx::query(sweep).bind(stream.name()).bind(upto).execute(&self.pool).await?;
-            if upto == stays {
+            if upto == keep_from {
                 return Ok(());
             }
         }
@@ -176,44 +176,45 @@ impl Database {
 }
 
 async fn insert(
-    all: &mut Transaction<'static, Any>,
+    txn: &mut Transaction<'static, Any>,
     stream: Stream,
-    lines: &[ChainEntry],
+    entries: &[ChainEntry],
 ) -> sqlx::Result<()> {
     let width = COLUMNS.len();
     let row = |row: usize| {
-        let places: Vec<_> = (1..=width).map(|place| format!("${}", row * width + place)).collect();
-        format!("({})", places.join(", "))
+        let placeholders: Vec<_> =
+            (1..=width).map(|position| format!("${}", row * width + position)).collect();
+        format!("({})", placeholders.join(", "))
     };
-    let rows: Vec<String> = (0..lines.len()).map(row).collect();
+    let rows: Vec<String> = (0..entries.len()).map(row).collect();
     let (columns, rows) = (COLUMNS.join(", "), rows.join(", "));
     let sql = format!("INSERT INTO entries ({columns}) VALUES {rows} ON CONFLICT DO NOTHING");
     let mut query = sqlx::query(AssertSqlSafe(sql));
-    for line in lines {
-        let facts = EntryAttributes::of(stream, line.entry.get());
-        let object = facts.object;
+    for chained in entries {
+        let attributes = EntryAttributes::of(stream, chained.entry.get());
+        let object = attributes.object;
         let project = object.as_ref().and_then(|it| it.project.as_ref()).map(ToString::to_string);
         query = query
             .bind(stream.name())
             .bind(0_i64)
-            .bind(signed(line.sequence))
-            .bind(facts.time.0)
-            .bind(facts.level as i64)
-            .bind(facts.actor)
-            .bind(facts.action)
+            .bind(signed(chained.sequence))
+            .bind(attributes.time.0)
+            .bind(attributes.level as i64)
+            .bind(attributes.actor)
+            .bind(attributes.action)
             .bind(project)
             .bind(object.as_ref().map(|it| it.kind.clone()))
             .bind(object.map(|it| it.name))
-            .bind(line.former.map(|hash| hash.to_string()))
-            .bind(line.hash.to_string())
-            .bind(line.entry.get());
+            .bind(chained.former.map(|hash| hash.to_string()))
+            .bind(chained.hash.to_string())
+            .bind(chained.entry.get());
     }
-    query.execute(&mut **all).await.map(drop)
+    query.execute(&mut **txn).await.map(drop)
 }
 
 /// Decodes a row of `sequence, former, hash, entry`. A corrupted row still yields an entry, which
 /// fails verification.
-pub(crate) fn line(row: &AnyRow) -> ChainEntry {
+pub(crate) fn decode_row(row: &AnyRow) -> ChainEntry {
     let text: String = row.try_get(3).unwrap_or_default();
     let entry = RawValue::from_string(text.clone());
     let entry = entry.or_else(|_| serde_json::value::to_raw_value(&text)).unwrap_or_default();

@@ -10,7 +10,8 @@
 //! has. So it resumes after any crash, a leader change, or a restore of the database from an older
 //! dump. Entries are stored as text with their chain hashes; the other columns exist for searching.
 //!
-//! [`backfill`] backfills, from other nodes, entries that the store dropped before they were copied.
+//! [`backfill`] fetches from other nodes the entries that the store dropped before they were
+//! copied.
 //!
 //! Entries that the cluster lost when its state was restored from a backup are marked as replaced,
 //! not deleted.

@@ -59,29 +59,29 @@ pub struct Step {
 impl Database {
     /// Migrates the schema to this binary's version. A newer schema is left unchanged.
     pub async fn migrate_up(&self) -> Result<()> {
-        let mut all = self.migrate().await?;
-        let done = migrator(self.engine).run_direct(None, &mut *all, false).await;
-        done.map_err(|error| self.explained(&error))?;
-        all.commit().await.map_err(|error| self.failed(&error))
+        let mut txn = self.migrate().await?;
+        let done = migrator(self.engine).run_direct(None, &mut *txn, false).await;
+        done.map_err(|error| self.migration_error(&error))?;
+        txn.commit().await.map_err(|error| self.failed(&error))
     }
 
     /// Reverts all migrations above `version`. Their data is lost.
     pub async fn migrate_down(&self, version: i64) -> Result<()> {
-        let mut all = self.migrate().await?;
-        let done = migrator(self.engine).undo(&mut *all, version).await;
-        done.map_err(|error| self.explained(&error))?;
-        all.commit().await.map_err(|error| self.failed(&error))
+        let mut txn = self.migrate().await?;
+        let done = migrator(self.engine).undo(&mut *txn, version).await;
+        done.map_err(|error| self.migration_error(&error))?;
+        txn.commit().await.map_err(|error| self.failed(&error))
     }
 
     /// Reads the migration status without changing the database.
     pub async fn schema(&self) -> Result<Schema> {
-        let mut all = self.migrate().await?;
+        let mut txn = self.migrate().await?;
         let applied = async {
-            all.ensure_migrations_table(TABLE).await?;
-            all.list_applied_migrations(TABLE).await
+            txn.ensure_migrations_table(TABLE).await?;
+            txn.list_applied_migrations(TABLE).await
         };
-        let applied = applied.await.map_err(|error| self.explained(&error))?;
-        all.rollback().await.map_err(|error| self.failed(&error))?;
+        let applied = applied.await.map_err(|error| self.migration_error(&error))?;
+        txn.rollback().await.map_err(|error| self.failed(&error))?;
         let steps = SCRIPTS.iter().zip(1..).map(|(script, version)| Step {
             version,
             name: script.name,
@@ -91,7 +91,7 @@ impl Database {
         Ok(Schema { version, wanted: NEWEST, steps: steps.collect() })
     }
 
-    fn explained(&self, error: &MigrateError) -> Error {
+    fn migration_error(&self, error: &MigrateError) -> Error {
         let failed = self.failed(error);
         match error {
             MigrateError::VersionMissing(version) => {
@@ -115,8 +115,9 @@ fn migrator(engine: Engine) -> Migrator {
             Engine::Sqlite => script.sqlite,
             Engine::Postgres => script.postgres,
         };
-        let step =
-            move |way, sql: SqlStr| Migration::new(version, script.name.into(), way, sql, false);
+        let step = move |direction, sql: SqlStr| {
+            Migration::new(version, script.name.into(), direction, sql, false)
+        };
         [
             step(MigrationType::ReversibleUp, up.into_sql_str()),
             step(MigrationType::ReversibleDown, down.into_sql_str()),

@@ -13,59 +13,64 @@ use crate::database::Database;
 use crate::sync::{HistorySync, PRUNE_EVERY};
 
 /// Delay before a failed database is retried.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Check interval when idle, because the database may have been restored from an older dump.
 const POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// A change in whether the mirror database accepts writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MirrorStatus {
-    Fails(String),
+    Failing(String),
     /// It works again after a failure.
     Recovered,
 }
 
-/// Runs until it is dropped, and calls `tell` once for each status change.
-pub async fn mirror(keeper: &HistorySync, url: &str, tell: impl Fn(MirrorStatus) + Send) {
-    let (mut grown, mut fails) = (keeper.grown(), false);
-    let (mut other, mut tended) = (None, None);
+/// Runs until it is dropped, and calls `on_status` once for each status change.
+pub async fn mirror(sync: &HistorySync, url: &str, on_status: impl Fn(MirrorStatus) + Send) {
+    let (mut appended, mut failing) = (sync.appended(), false);
+    let (mut connection, mut last_pruned) = (None, None);
     loop {
-        let done = bring(keeper, url, &mut other).await;
-        match &done {
-            Err(error) if !fails => tell(MirrorStatus::Fails(error.to_string())),
-            Ok(()) if fails => tell(MirrorStatus::Recovered),
+        let result = copy_to_mirror(sync, url, &mut connection).await;
+        match &result {
+            Err(error) if !failing => on_status(MirrorStatus::Failing(error.to_string())),
+            Ok(()) if failing => on_status(MirrorStatus::Recovered),
             _ => {}
         }
-        fails = done.is_err();
-        if fails {
-            tokio::time::sleep(PAUSE).await;
+        failing = result.is_err();
+        if failing {
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         }
-        let due = tended.is_none_or(|tended: Instant| tended.elapsed() > PRUNE_EVERY);
-        if let Some(database) = other.as_ref().filter(|_| due) {
-            if let Err(error) = sync_mirror(keeper, database).await {
+        let due =
+            last_pruned.is_none_or(|last_pruned: Instant| last_pruned.elapsed() > PRUNE_EVERY);
+        if let Some(database) = connection.as_ref().filter(|_| due) {
+            if let Err(error) = sync_mirror(sync, database).await {
                 tracing::debug!(%error, "mirror maintenance failed; retrying next time");
             }
-            tended = Some(Instant::now());
+            last_pruned = Some(Instant::now());
         }
         // Check again on new entries and on timeout alike.
-        let _ = timeout(POLL_INTERVAL, grown.changed()).await;
+        let _ = timeout(POLL_INTERVAL, appended.changed()).await;
     }
 }
 
 /// Prunes expired entries, and backfills those that this node obtained after it had mirrored later
 /// ones.
-async fn sync_mirror(keeper: &HistorySync, database: &Database) -> Result<()> {
-    database.prune(keeper.oldest()).await?;
+async fn sync_mirror(sync: &HistorySync, database: &Database) -> Result<()> {
+    database.prune(sync.oldest()).await?;
     for stream in Stream::ALL {
-        backfill(&keeper.database, database, stream, keeper.oldest()).await?;
+        backfill(&sync.database, database, stream, sync.oldest()).await?;
     }
     Ok(())
 }
 
 /// Copies the entries that the mirror lacks. After a failure, the next call reconnects.
-async fn bring(keeper: &HistorySync, url: &str, other: &mut Option<Database>) -> Result<()> {
-    let database = if let Some(database) = other.take() {
+async fn copy_to_mirror(
+    sync: &HistorySync,
+    url: &str,
+    connection: &mut Option<Database>,
+) -> Result<()> {
+    let database = if let Some(database) = connection.take() {
         database
     } else {
         let database = Database::url(url).await?;
@@ -73,8 +78,8 @@ async fn bring(keeper: &HistorySync, url: &str, other: &mut Option<Database>) ->
         database
     };
     for stream in Stream::ALL {
-        copy(&keeper.database, &database, stream, keeper.now()).await?;
+        copy(&sync.database, &database, stream, sync.now()).await?;
     }
-    *other = Some(database);
+    *connection = Some(database);
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::copy::copy;
 use crate::database::Database;
 
 /// Changes within this interval are written together.
-const PAUSE: Duration = Duration::from_millis(100);
+const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const PRUNE_EVERY: Duration = Duration::from_hours(1);
 
 /// The start of the retention period `keep`; zero means forever.
@@ -28,9 +28,9 @@ pub struct HistorySync {
     /// The retention period; zero keeps everything.
     keep: Seconds,
     /// Allows one copy at a time.
-    turn: Mutex<()>,
+    copy_lock: Mutex<()>,
     /// Signalled when entries were written.
-    grown: watch::Sender<()>,
+    appended: watch::Sender<()>,
 }
 
 impl HistorySync {
@@ -40,15 +40,15 @@ impl HistorySync {
         now: fn() -> Time,
         keep: Seconds,
     ) -> Arc<Self> {
-        let (turn, grown) = (Mutex::new(()), watch::Sender::new(()));
-        Arc::new(Self { database, store, now, keep, turn, grown })
+        let (copy_lock, appended) = (Mutex::new(()), watch::Sender::new(()));
+        Arc::new(Self { database, store, now, keep, copy_lock, appended })
     }
 
     /// Returns once the history has every entry that the store had at the time of the call.
     pub async fn catch_up(&self, stream: Stream) -> Result<()> {
-        let _turn = self.turn.lock().await;
+        let _guard = self.copy_lock.lock().await;
         if copy(&self.store.snapshot(), &self.database, stream, self.now()).await? > 0 {
-            self.grown.send_replace(());
+            self.appended.send_replace(());
         }
         Ok(())
     }
@@ -56,27 +56,27 @@ impl HistorySync {
     /// Follows the store until it shuts down.
     pub async fn run(&self) {
         // Watch a stream that does not exist: this signals every commit without carrying data.
-        let follow = || {
-            let at = self.store.snapshot().revision();
-            self.store.watch(Selection::Stream(String::new()), at)
+        let watch_commits = || {
+            let revision = self.store.snapshot().revision();
+            self.store.watch(Selection::Stream(String::new()), revision)
         };
-        let (mut happened, mut fails, mut prune) = (follow(), false, Instant::now());
+        let (mut commits, mut failing, mut prune) = (watch_commits(), false, Instant::now());
         loop {
-            let mut done = self.catch_up_all().await;
-            if done.is_ok() && prune <= Instant::now() {
-                done = self.database.prune(self.oldest()).await;
+            let mut result = self.catch_up_all().await;
+            if result.is_ok() && prune <= Instant::now() {
+                result = self.database.prune(self.oldest()).await;
                 prune = Instant::now() + PRUNE_EVERY;
             }
-            match &done {
-                Err(error) if !fails => tracing::warn!(%error, "the history is falling behind"),
-                Ok(()) if fails => tracing::info!("the history is up to date again"),
+            match &result {
+                Err(error) if !failing => tracing::warn!(%error, "the history is falling behind"),
+                Ok(()) if failing => tracing::info!("the history is up to date again"),
                 _ => {}
             }
-            fails = done.is_err();
-            tokio::time::sleep(PAUSE).await;
-            match happened.step().await {
+            failing = result.is_err();
+            tokio::time::sleep(BATCH_INTERVAL).await;
+            match commits.step().await {
                 None => return,
-                Some(Err(_)) => happened = follow(),
+                Some(Err(_)) => commits = watch_commits(),
                 Some(Ok(_)) => {}
             }
         }
@@ -92,8 +92,8 @@ impl HistorySync {
     }
 
     /// Notifies the mirror of new entries.
-    pub(crate) fn grown(&self) -> watch::Receiver<()> {
-        self.grown.subscribe()
+    pub(crate) fn appended(&self) -> watch::Receiver<()> {
+        self.appended.subscribe()
     }
 
     async fn catch_up_all(&self) -> Result<()> {

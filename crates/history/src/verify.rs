@@ -7,7 +7,7 @@ use sqlx::Row;
 use sqlx::any::AnyRow;
 
 use crate::database::Database;
-use crate::entries::{line, signed};
+use crate::entries::{decode_row, signed};
 
 impl Database {
     /// Verifies a stream, which must contain `expected` and every entry from `oldest` on.
@@ -17,30 +17,31 @@ impl Database {
         expected: Vec<Head>,
         oldest: Time,
     ) -> Result<Verification> {
-        let (mut inspection, mut seen) = (Verifier::expecting(expected), 0);
+        let (mut verifier, mut last_sequence) = (Verifier::expecting(expected), 0);
         loop {
             let rows = sqlx::query(
                 "SELECT sequence, former, hash, entry, time, level, actor, action, project, kind, name \
                  FROM entries WHERE stream = $1 AND replaced = 0 AND sequence > $2 \
                  ORDER BY sequence LIMIT 1000",
             );
-            let rows = rows.bind(stream.name()).bind(signed(seen)).fetch_all(&self.pool).await;
+            let rows =
+                rows.bind(stream.name()).bind(signed(last_sequence)).fetch_all(&self.pool).await;
             let rows = rows.map_err(|error| self.failed(&error))?;
             if rows.is_empty() {
-                return Ok(inspection.end());
+                return Ok(verifier.end());
             }
             for row in &rows {
-                let mut line = line(row);
-                let facts = EntryAttributes::of(stream, line.entry.get());
-                if seen == 0 && facts.time >= oldest {
-                    inspection.report_missing_prefix(&line);
+                let mut chained = decode_row(row);
+                let attributes = EntryAttributes::of(stream, chained.entry.get());
+                if last_sequence == 0 && attributes.time >= oldest {
+                    verifier.report_missing_prefix(&chained);
                 }
                 // Skip tasks: an older version may have extracted fewer columns from them.
-                if stream != Stream::Tasks && !is_found_by(row, &facts) {
-                    line.hash = Hash::default();
+                if stream != Stream::Tasks && !columns_match(row, &attributes) {
+                    chained.hash = Hash::default();
                 }
-                inspection.look(&line);
-                seen = line.sequence;
+                verifier.check_entry(&chained);
+                last_sequence = chained.sequence;
             }
         }
     }
@@ -48,17 +49,17 @@ impl Database {
 
 /// Whether a row's search columns match its text. A mismatch hides the row from searches although
 /// the text is intact.
-fn is_found_by(row: &AnyRow, facts: &EntryAttributes) -> bool {
-    let object = facts.object.as_ref();
-    let numbers = [("time", facts.time.0), ("level", facts.level as i64)];
+fn columns_match(row: &AnyRow, attributes: &EntryAttributes) -> bool {
+    let object = attributes.object.as_ref();
+    let numbers = [("time", attributes.time.0), ("level", attributes.level as i64)];
     let texts = [
-        ("actor", Some(&*facts.actor)),
-        ("action", Some(&*facts.action)),
+        ("actor", Some(&*attributes.actor)),
+        ("action", Some(&*attributes.action)),
         ("project", object.and_then(|it| Some(it.project.as_ref()?.as_str()))),
         ("kind", object.map(|it| &*it.kind)),
         ("name", object.map(|it| &*it.name)),
     ];
     let text = |column| row.try_get::<Option<String>, _>(column).ok().flatten();
-    numbers.into_iter().all(|(column, own)| row.try_get(column).ok() == Some(own))
-        && texts.into_iter().all(|(column, own)| text(column).as_deref() == own)
+    numbers.into_iter().all(|(column, expected)| row.try_get(column).ok() == Some(expected))
+        && texts.into_iter().all(|(column, expected)| text(column).as_deref() == expected)
 }

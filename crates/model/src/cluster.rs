@@ -95,7 +95,7 @@ impl ClusterView {
             leader: members.iter().find(|member| member.leader).map(|leader| leader.name.clone()),
             term,
             voters: quorum.voters.len() as u64,
-            tolerates: quorum.spare().unwrap_or(0) as u64,
+            tolerates: quorum.tolerated().unwrap_or(0) as u64,
             summary: after_recovery(&members, summary(&members)),
             members,
             version: None,
@@ -132,7 +132,7 @@ impl<'a> Quorum<'a> {
         }
     }
 
-    fn there(&self) -> usize {
+    fn reachable(&self) -> usize {
         self.voters.len() - self.lost.len()
     }
 
@@ -141,68 +141,71 @@ impl<'a> Quorum<'a> {
     }
 
     /// Number of further failures tolerated; `None` if quorum is lost.
-    fn spare(&self) -> Option<usize> {
-        self.there().checked_sub(self.needed())
+    fn tolerated(&self) -> Option<usize> {
+        self.reachable().checked_sub(self.needed())
     }
 }
 
 /// Describes quorum health and the recommended action.
 pub fn summary(members: &[MemberView]) -> String {
     let quorum = Quorum::of(members);
-    let Some(spare) = quorum.spare() else { return stopped(&quorum) };
+    let Some(tolerated) = quorum.tolerated() else { return no_quorum_summary(&quorum) };
     if let [_] = members {
         return "one node; add two more (or one and a witness) to survive the loss of one".into();
     }
-    let said = match (quorum.lost.as_slice(), spare) {
-        ([], 0) => fragile(&quorum.voters, members.len()),
-        ([], spare) => format!(
+    let text = match (quorum.lost.as_slice(), tolerated) {
+        ([], 0) => no_tolerance_summary(&quorum.voters, members.len()),
+        ([], tolerated) => format!(
             "quorum is healthy: tolerates the failure of {} of {} voters",
-            word(spare),
+            spell_number(tolerated),
             quorum.voters.len()
         ),
         (lost, 0) => format!(
             "{} cannot be reached; losing another voter stops the cluster",
             nodes(lost, "and")
         ),
-        (lost, spare) => format!(
+        (lost, tolerated) => format!(
             "{} cannot be reached; quorum tolerates the failure of {} of the other {} voters",
             nodes(lost, "and"),
-            word(spare),
-            quorum.there(),
+            spell_number(tolerated),
+            quorum.reachable(),
         ),
     };
-    let away = members.iter().filter(|member| !member.voter && member.reachable == Some(false));
-    let away: Vec<&str> = away.map(|member| member.name.as_str()).collect();
-    match away.as_slice() {
-        [] => said,
-        away => format!("{said}; non-voting {} cannot be reached", nodes(away, "and")),
+    let unreachable =
+        members.iter().filter(|member| !member.voter && member.reachable == Some(false));
+    let unreachable: Vec<&str> = unreachable.map(|member| member.name.as_str()).collect();
+    match unreachable.as_slice() {
+        [] => text,
+        unreachable => {
+            format!("{text}; non-voting {} cannot be reached", nodes(unreachable, "and"))
+        }
     }
 }
 
 /// The summary when quorum is lost.
-fn stopped(quorum: &Quorum<'_>) -> String {
-    let (there, all, needed) = (quorum.there(), quorum.voters.len(), quorum.needed());
+fn no_quorum_summary(quorum: &Quorum<'_>) -> String {
+    let (reachable, all, needed) = (quorum.reachable(), quorum.voters.len(), quorum.needed());
     if all == 0 {
         return "no quorum: the cluster has no voters, so nothing can be changed".into();
     }
-    let back = match needed - there {
+    let back = match needed - reachable {
         1 => format!("{} is back", nodes(&quorum.lost, "or")),
-        more => format!("{} of {} are back", word(more), nodes(&quorum.lost, "and")),
+        more => format!("{} of {} are back", spell_number(more), nodes(&quorum.lost, "and")),
     };
     format!(
-        "only {there} of {all} voters can be reached and {needed} are needed: nothing can be \
+        "only {reachable} of {all} voters can be reached and {needed} are needed: nothing can be \
          changed until {back}"
     )
 }
 
 /// The summary when no voter failure is tolerated.
-fn fragile(voters: &[&str], members: usize) -> String {
-    let cure = match (voters.len(), members) {
+fn no_tolerance_summary(voters: &[&str], members: usize) -> String {
+    let advice = match (voters.len(), members) {
         (_, ..=2) => "add a third node or a witness",
         (1, _) => "promote two more nodes to voters",
         _ => "promote a third node to voter",
     };
-    format!("losing {} stops the cluster; {cure}", nodes(voters, "or"))
+    format!("losing {} stops the cluster; {advice}", nodes(voters, "or"))
 }
 
 /// `node "a"`, `node "a" or "b"`, `nodes "a", "b" and "c"`.
@@ -218,7 +221,7 @@ fn nodes(names: &[&str], last: &str) -> String {
     }
 }
 
-fn word(number: usize) -> String {
+fn spell_number(number: usize) -> String {
     match number {
         1 => "one".to_owned(),
         2 => "two".to_owned(),
@@ -248,8 +251,8 @@ mod tests {
     }
 
     #[test]
-    fn the_summary_says_what_may_be_lost() {
-        for (cluster, said) in [
+    fn summary_describes_failure_tolerance() {
+        for (cluster, expected) in [
             ("A", "one node; add two more (or one and a witness) to survive the loss of one"),
             ("AB", r#"losing node "a" or "b" stops the cluster; add a third node or a witness"#),
             ("Ab", r#"losing node "a" stops the cluster; add a third node or a witness"#),
@@ -286,12 +289,12 @@ mod tests {
             ),
             ("", "no quorum: the cluster has no voters, so nothing can be changed"),
         ] {
-            assert_eq!(summary(&members(cluster)), said, "{cluster}");
+            assert_eq!(summary(&members(cluster)), expected, "{cluster}");
         }
     }
 
     #[test]
-    fn what_follows_from_the_members_is_derived() {
+    fn view_is_derived_from_members() {
         for (cluster, voters, tolerates) in
             [("A", 1, 0), ("ABC", 3, 1), ("ABC!", 3, 0), ("ABCDEf", 5, 2), ("AB!C!", 3, 0)]
         {
@@ -305,10 +308,10 @@ mod tests {
         assert_eq!((view.leader.as_deref(), view.members[0].name.as_str()), (Some("b"), "a"));
         let mut recovered = members("Ab");
         recovered[1].awaited = true;
-        let said = ClusterView::of(None, 7, recovered).summary;
+        let text = ClusterView::of(None, 7, recovered).summary;
         assert!(
-            said.contains(r#"no VM starts until node "b" came back or was fenced; "#),
-            "{said}"
+            text.contains(r#"no VM starts until node "b" came back or was fenced; "#),
+            "{text}"
         );
     }
 }

@@ -19,7 +19,7 @@ impl Name {
         if is_label(&text) {
             return Ok(Self(text));
         }
-        Err(Error::invalid("meta.name", format!("\"{}\" is not a name", shown(&text)))
+        Err(Error::invalid("meta.name", format!("\"{}\" is not a name", sanitize(&text)))
             .hint("use 1 to 63 of a-z, 0-9 and -, starting and ending with a letter or digit"))
     }
 
@@ -38,7 +38,7 @@ fn is_label(text: &str) -> bool {
 }
 
 /// Truncates an untrusted name and replaces control characters, for use in messages.
-fn shown(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.chars().take(64).map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 

@@ -93,8 +93,8 @@ impl NetworkSpec {
 
 /// Whether the kernel accepts the interface name (`dev_valid_name`); ASCII only.
 fn is_link_name(name: &str) -> bool {
-    let odd = |b: u8| !b.is_ascii_graphic() || b == b'/' || b == b':';
-    !matches!(name, "" | "." | "..") && name.len() <= LINK_NAME_MAX && !name.bytes().any(odd)
+    let invalid = |b: u8| !b.is_ascii_graphic() || b == b'/' || b == b':';
+    !matches!(name, "" | "." | "..") && name.len() <= LINK_NAME_MAX && !name.bytes().any(invalid)
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -113,7 +113,7 @@ pub struct NetworkStatus {
 impl NetworkStatus {
     /// The status reported by a node.
     pub fn on(&self, node: &str) -> Option<&NetworkNode> {
-        self.nodes.iter().find(|each| each.node.as_str() == node)
+        self.nodes.iter().find(|entry| entry.node.as_str() == node)
     }
 }
 
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bridge_is_named_as_the_kernel_names_links() {
+    fn bridge_name_must_be_a_valid_interface_name() {
         let check = |bridge: &str| {
             NetworkSpec { kind: NetworkKind::Bridge, bridge: Some(bridge.to_owned()) }.check()
         };
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_is_ready_where_some_node_is() {
+    fn network_is_ready_if_any_node_is() {
         let spec = NetworkSpec { kind: NetworkKind::Bridge, bridge: Some("br0".to_owned()) };
         let state = |ready: &[bool]| {
             let node = |ready: &bool| NetworkNode {

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn port_forwards_read_as_people_write_them() {
+    fn port_forwards_are_parsed() {
         let read = |text: &str| text.parse::<PortText>().map(|port| port.0);
         let plain = read("8080:80").unwrap();
         assert_eq!((plain.host, plain.guest, plain.protocol), (8080, 80, Protocol::Tcp));

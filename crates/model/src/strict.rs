@@ -13,12 +13,13 @@ pub fn decode<T: Serialize + DeserializeOwned>(body: Value) -> Result<T> {
     let mut unknown = None;
     let tracked = serde_path_to_error::Deserializer::new(body, &mut track);
     let decoded = serde_ignored::deserialize(tracked, |path| {
-        unknown.get_or_insert_with(|| indexed(&plain(&path.to_string())));
+        unknown.get_or_insert_with(|| indexed(&clean_path(&path.to_string())));
     });
-    let value = decoded.map_err(|error| wrong(&track.path().to_string(), &error.to_string()))?;
+    let value =
+        decoded.map_err(|error| field_error(&track.path().to_string(), &error.to_string()))?;
     let read = serde_json::to_value(&value).unwrap_or_default();
-    if let Some((path, what)) = lenient(&sent, &read, "") {
-        return Err(wrong(&path, what));
+    if let Some((path, what)) = find_schema_violation(&sent, &read, "") {
+        return Err(field_error(&path, what));
     }
     match unknown {
         None => Ok(value),
@@ -29,7 +30,7 @@ pub fn decode<T: Serialize + DeserializeOwned>(body: Value) -> Result<T> {
 
 /// Finds input that serde accepts but the OpenAPI schema does not: an array in place of an object,
 /// or an integer wider than 63 bits.
-fn lenient(sent: &Value, read: &Value, path: &str) -> Option<(String, &'static str)> {
+fn find_schema_violation(sent: &Value, read: &Value, path: &str) -> Option<(String, &'static str)> {
     match (sent, read) {
         (Value::Array(_), Value::Object(_)) => {
             Some((path.to_owned(), "expected an object, found an array"))
@@ -39,18 +40,20 @@ fn lenient(sent: &Value, read: &Value, path: &str) -> Option<(String, &'static s
         }
         (Value::Array(sent), Value::Array(read)) => {
             let mut pairs = sent.iter().zip(read).enumerate();
-            pairs.find_map(|(n, (sent, read))| lenient(sent, read, &format!("{path}[{n}]")))
+            pairs.find_map(|(n, (sent, read))| {
+                find_schema_violation(sent, read, &format!("{path}[{n}]"))
+            })
         }
         (Value::Object(sent), Value::Object(read)) => sent.iter().find_map(|(name, sent)| {
             let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-            lenient(sent, read.get(name).unwrap_or(&Value::Null), &path)
+            find_schema_violation(sent, read.get(name).unwrap_or(&Value::Null), &path)
         }),
         _ => None,
     }
 }
 
-fn wrong(path: &str, message: &str) -> Error {
-    let path = plain(path);
+fn field_error(path: &str, message: &str) -> Error {
+    let path = clean_path(path);
     let missing = message.strip_prefix("missing field `").and_then(|rest| rest.split('`').next());
     let field = match (path.as_str(), missing) {
         ("", Some(missing)) => missing.to_owned(),
@@ -64,7 +67,7 @@ fn wrong(path: &str, message: &str) -> Error {
 }
 
 /// Removes the markers of optional values from a path and truncates it.
-fn plain(path: &str) -> String {
+fn clean_path(path: &str) -> String {
     let parts = path.split('.').filter(|part| *part != "?" && !part.is_empty());
     let path = parts.collect::<Vec<_>>().join(".");
     path.chars().filter(|c| !c.is_control()).take(256).collect()

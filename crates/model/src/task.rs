@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::compute::balance::Balance;
-use crate::compute::vm::{MigrationMethod, Passage};
+use crate::compute::vm::{MigrationMethod, MigrationStats};
 use crate::error::Error;
 use crate::meta::{Kind, NameRule, ObjectRef, Scope};
 use crate::name::Name;
@@ -89,7 +89,7 @@ pub struct TaskStatus {
     pub log: Vec<LogLine>,
     /// For a migration: forecast and measured statistics. Writer: the migration controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub migration: Option<Migrated>,
+    pub migration: Option<MigrationReport>,
     /// For a balancing run: its moves and their results. Writer: the balance controller; admission
     /// creates it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -101,14 +101,15 @@ pub struct TaskStatus {
 
 /// Source, target, and the forecast and measured statistics of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Migrated {
+#[schema(as = Migrated)]
+pub struct MigrationReport {
     pub from: Name,
     pub to: Name,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub forecast: Option<Passage>,
+    pub forecast: Option<MigrationStats>,
     /// Absent if the migration was rolled back or the VM was stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub measured: Option<Passage>,
+    pub measured: Option<MigrationStats>,
     /// Absent if the migration was rolled back or the VM was stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<MigrationMethod>,
@@ -188,9 +189,9 @@ pub mod step {
     pub const COPY_SNAPSHOTS: &str = "copying snapshots";
     pub const COPY_DISKS: &str = "copying disks";
     pub const COPY_MEMORY: &str = "copying memory";
-    pub const HAND_OVER: &str = "handing the guest over";
+    pub const SWITCHOVER: &str = "handing the guest over";
     pub const FETCH_MEMORY: &str = "fetching the rest of its memory";
-    pub const TAKE_BACK: &str = "undoing it";
+    pub const ROLL_BACK: &str = "undoing it";
 }
 
 impl TaskSpec {
@@ -200,7 +201,7 @@ impl TaskSpec {
             (Action::Create, "vm") => &[step::WAIT_FOR_DISKS, step::START],
             (Action::Restart, _) => &[step::STOP, step::START],
             (Action::Import, _) => &[step::DOWNLOAD, step::CHECK, step::CONVERT],
-            (Action::Migrate, _) => &[step::PREPARE_NODES, step::COPY_MEMORY, step::HAND_OVER],
+            (Action::Migrate, _) => &[step::PREPARE_NODES, step::COPY_MEMORY, step::SWITCHOVER],
             _ => &[],
         }
     }
@@ -214,7 +215,7 @@ impl TaskSpec {
             step::UNPACK => step::CONVERT,
             step::COPY_DISK => step::WAIT_FOR_DISKS,
             step::COPY_SNAPSHOTS | step::COPY_DISKS => step::COPY_MEMORY,
-            step::FETCH_MEMORY => step::HAND_OVER,
+            step::FETCH_MEMORY => step::SWITCHOVER,
             other => other,
         };
         let steps = self.steps();
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_know_their_place() {
+    fn steps_are_numbered() {
         assert_eq!(place(Action::Create, "vm", step::START), (2, 2));
         assert_eq!(place(Action::Import, "image", step::RECEIVE), (1, 3));
         assert_eq!(place(Action::Import, "image", step::UNPACK), (3, 3));

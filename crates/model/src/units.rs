@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_read_as_people_write_them() {
+    fn sizes_are_parsed_with_units() {
         let read = |text: &str| text.parse::<Bytes>().map(|bytes| bytes.0);
         assert_eq!(read("512MiB"), Ok(512 << 20));
         assert_eq!(read("1.5GiB"), Ok(3 << 29));
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_survives_the_wire() {
+    fn time_round_trips_through_json() {
         let time: Time = "2026-01-31T12:00:00.123Z".parse().unwrap();
         let wire = serde_json::to_string(&time).unwrap();
         assert_eq!(wire, "\"2026-01-31T12:00:00.123Z\"");

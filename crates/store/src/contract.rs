@@ -48,34 +48,34 @@ macro_rules! contract_tests {
     ($make:path) => {
         $crate::contract_tests! { $make;
             a_put_is_read_back_with_its_revision
-            a_delete_takes_the_record_and_its_index_rows
+            a_delete_removes_the_record_and_its_index_rows
             preconditions_are_all_or_nothing
             a_precondition_that_fails_is_named_by_its_position
             every_commit_has_its_own_rising_revision
             a_refused_transaction_leaves_no_trace
             snapshots_do_not_change
             a_scan_is_in_key_order_and_can_start_anywhere
-            a_family_is_one_object_with_its_sections
+            object_records_include_all_sections
             index_rows_follow_the_record
-            index_pages_continue_after_a_family
-            a_taken_index_row_keeps_others_out
-            counters_keep_their_limits
-            counters_go_down_below_a_limit_that_was_lowered
+            index_pages_continue_after_an_object_key
+            index_preconditions_enforce_uniqueness
+            counter_limits_are_enforced
+            a_counter_above_its_limit_can_decrease
             one_txn_may_touch_a_counter_twice
             a_stream_numbers_and_chains_its_entries
-            a_stream_keeps_only_what_it_may
+            a_stream_drops_entries_beyond_its_limit
             a_stream_can_be_read_from_a_number
             a_watch_sees_every_change_in_order
-            a_watch_from_the_past_sees_what_was_missed
+            a_watch_from_an_old_revision_replays_changes
             a_watch_of_a_prefix_sees_nothing_else
             a_watch_of_an_index_sees_objects_enter_and_leave
             a_watch_of_a_stream_sees_its_entries
-            a_watch_behind_the_history_is_told_so
-            a_watch_outlasts_a_thousand_writers_of_one_family
+            a_watch_behind_the_history_gets_compacted
+            a_watch_survives_a_thousand_writers_of_one_object
             a_watch_ends_when_the_store_closes
-            deleting_what_is_not_there_tells_nobody
-            many_writers_lose_nothing
-            many_writers_never_pass_a_limit
+            deleting_a_missing_key_notifies_no_watch
+            concurrent_writes_are_all_applied
+            concurrent_writers_never_exceed_a_limit
             compare_and_set_lets_one_writer_win
         }
     };
@@ -106,8 +106,8 @@ fn put(key: &str, value: u64, rows: &[(&str, &str)]) -> crate::Txn {
 }
 
 /// Reads the value that [`put`] wrote.
-fn value_of(at: &Snapshot, key: &str) -> Option<u64> {
-    let record = at.get(key)?;
+fn value_of(state: &Snapshot, key: &str) -> Option<u64> {
+    let record = state.get(key)?;
     let value: serde_json::Value = serde_json::from_str(record.value.get()).expect("is JSON");
     value["n"].as_u64()
 }

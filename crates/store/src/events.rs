@@ -7,5 +7,5 @@ use crate::Txn;
 
 /// Adds an event to the transaction. It is recorded only if the transaction commits.
 pub fn append(txn: &mut Txn, event: &Event) -> Result<()> {
-    txn.tell(STREAM, KEEP, event)
+    txn.append_entry(STREAM, KEEP, event)
 }

@@ -25,9 +25,9 @@ const HISTORY_RECORDS: usize = 1 << 20;
 
 /// What one transaction touched.
 #[derive(Debug, Clone)]
-pub struct Touched {
+pub struct AppliedTxn {
     pub revision: Revision,
-    pub families: Vec<ObjectChange>,
+    pub objects: Vec<ObjectChange>,
     /// (stream, entry)
     pub entries: Vec<(String, StreamEntry)>,
 }
@@ -35,11 +35,11 @@ pub struct Touched {
 /// The change that one transaction made to one object.
 #[derive(Debug, Clone)]
 pub struct ObjectChange {
-    pub family: Key,
+    pub key: Key,
     /// The object's records after the transaction; empty if the object was deleted.
     pub records: Arc<[Record]>,
     /// Index rows of the records that were replaced or deleted.
-    pub lost: Vec<(String, String)>,
+    pub removed_rows: Vec<(String, String)>,
 }
 
 /// Recent history plus the head that watches wait on.
@@ -60,18 +60,18 @@ pub(crate) struct Head {
 struct History {
     /// Watches may start from this revision on.
     oldest: Revision,
-    touched: VecDeque<Arc<Touched>>,
+    txns: VecDeque<Arc<AppliedTxn>>,
     bytes: usize,
     records: usize,
 }
 
 impl History {
-    fn push(&mut self, touched: Touched) {
-        self.bytes += touched.bytes();
-        self.records += touched.records().count();
-        self.touched.push_back(Arc::new(touched));
+    fn push(&mut self, applied: AppliedTxn) {
+        self.bytes += applied.bytes();
+        self.records += applied.records().count();
+        self.txns.push_back(Arc::new(applied));
         while self.is_too_long() {
-            let Some(dropped) = self.touched.pop_front() else { break };
+            let Some(dropped) = self.txns.pop_front() else { break };
             self.bytes -= dropped.bytes();
             self.records -= dropped.records().count();
             self.oldest = dropped.revision;
@@ -79,20 +79,20 @@ impl History {
     }
 
     fn is_too_long(&self) -> bool {
-        let is_heavy = self.bytes > HISTORY_BYTES || self.records > HISTORY_RECORDS;
-        self.touched.len() > HISTORY || (is_heavy && self.touched.len() > 1)
+        let is_too_large = self.bytes > HISTORY_BYTES || self.records > HISTORY_RECORDS;
+        self.txns.len() > HISTORY || (is_too_large && self.txns.len() > 1)
     }
 }
 
-impl Touched {
+impl AppliedTxn {
     fn records(&self) -> impl Iterator<Item = &Record> {
-        self.families.iter().flat_map(|change| change.records.iter())
+        self.objects.iter().flat_map(|change| change.records.iter())
     }
 
     /// Approximate number of bytes that the transaction wrote.
     fn bytes(&self) -> usize {
         // Do not compare with `self.revision`: a worker applies several transactions as one patch.
-        let records = self.families.iter().flat_map(|change| {
+        let records = self.objects.iter().flat_map(|change| {
             let newest = change.records.iter().map(|record| record.revision).max();
             change.records.iter().filter(move |record| Some(record.revision) == newest)
         });
@@ -106,23 +106,19 @@ impl Touched {
 impl Hub {
     /// A hub whose history starts at `revision`.
     pub fn new(revision: Revision) -> Arc<Self> {
-        let history = Mutex::new(History {
-            oldest: revision,
-            touched: VecDeque::new(),
-            bytes: 0,
-            records: 0,
-        });
+        let history =
+            Mutex::new(History { oldest: revision, txns: VecDeque::new(), bytes: 0, records: 0 });
         let head = watch::Sender::new(Head { revision, closed: false });
         Arc::new(Self { history, head })
     }
 
     /// Publishes a batch of applied transactions. Revisions must increase.
-    pub fn publish(&self, touched: impl IntoIterator<Item = Touched>) {
+    pub fn publish(&self, txns: impl IntoIterator<Item = AppliedTxn>) {
         let mut newest = None;
         let mut history = self.lock();
-        for each in touched {
-            newest = Some(each.revision);
-            history.push(each);
+        for txn in txns {
+            newest = Some(txn.revision);
+            history.push(txn);
         }
         drop(history);
         if let Some(revision) = newest {
@@ -134,7 +130,7 @@ impl Hub {
     pub fn reset(&self, revision: Revision) {
         let mut history = self.lock();
         history.oldest = revision;
-        history.touched.clear();
+        history.txns.clear();
         history.bytes = 0;
         history.records = 0;
         drop(history);
@@ -144,8 +140,8 @@ impl Hub {
     /// Waits until `revision` is published. Returns `false` if the hub is closed first.
     pub async fn reached(&self, revision: Revision) -> bool {
         let mut head = self.head.subscribe();
-        let there = head.wait_for(|head| head.revision >= revision || head.closed).await;
-        there.is_ok_and(|head| head.revision >= revision)
+        let result = head.wait_for(|head| head.revision >= revision || head.closed).await;
+        result.is_ok_and(|head| head.revision >= revision)
     }
 
     /// Ends all watches after they have delivered the changes already published.
@@ -153,27 +149,27 @@ impl Hub {
         self.head.send_modify(|head| head.closed = true);
     }
 
-    pub fn watch(self: &Arc<Self>, what: Selection, from: Revision) -> Watch {
-        Watch::new(self.clone(), what, from, self.head.subscribe())
+    pub fn watch(self: &Arc<Self>, selection: Selection, from: Revision) -> Watch {
+        Watch::new(self.clone(), selection, from, self.head.subscribe())
     }
 
-    /// Changes of `what` with revisions in `(after, upto]`.
+    /// Changes of `selection` with revisions in `(after, upto]`.
     pub(crate) fn since(
         &self,
         after: Revision,
         upto: Revision,
-        what: &Selection,
+        selection: &Selection,
     ) -> Result<Vec<Change>, Compacted> {
-        let touched: Vec<Arc<Touched>> = {
+        let txns: Vec<Arc<AppliedTxn>> = {
             let history = self.lock();
             if after < history.oldest {
                 return Err(Compacted { oldest: history.oldest });
             }
-            let start = history.touched.partition_point(|each| each.revision <= after);
-            let fresh = history.touched.range(start..);
-            fresh.take_while(|each| each.revision <= upto).cloned().collect()
+            let start = history.txns.partition_point(|txn| txn.revision <= after);
+            let fresh = history.txns.range(start..);
+            fresh.take_while(|txn| txn.revision <= upto).cloned().collect()
         };
-        Ok(touched.iter().flat_map(|each| select(each, what)).collect())
+        Ok(txns.iter().flat_map(|txn| select(txn, selection)).collect())
     }
 
     fn lock(&self) -> MutexGuard<'_, History> {
@@ -181,27 +177,27 @@ impl Hub {
     }
 }
 
-fn select(touched: &Touched, what: &Selection) -> Vec<Change> {
-    let revision = touched.revision;
-    match what {
+fn select(applied: &AppliedTxn, selection: &Selection) -> Vec<Change> {
+    let revision = applied.revision;
+    match selection {
         Selection::Stream(stream) => {
-            let entries = touched.entries.iter().filter(|(name, _)| name == stream);
+            let entries = applied.entries.iter().filter(|(name, _)| name == stream);
             entries.map(|(_, entry)| Change::Entry { revision, entry: entry.clone() }).collect()
         }
         Selection::Prefix(prefix) => {
-            let families = touched.families.iter();
-            let under = families.filter(|change| change.family.as_str().starts_with(prefix));
-            under.map(|change| object_change(revision, change, true)).collect()
+            let objects = applied.objects.iter();
+            let in_prefix = objects.filter(|change| change.key.as_str().starts_with(prefix));
+            in_prefix.map(|change| object_change(revision, change, true)).collect()
         }
         Selection::Index { prefix, name, value } => {
-            let carries = |rows: &[(String, String)]| {
+            let has_row = |rows: &[(String, String)]| {
                 rows.iter().any(|(row_name, row_value)| row_name == name && row_value == value)
             };
-            let families = touched.families.iter();
-            let under = families.filter(|change| change.family.as_str().starts_with(prefix));
-            under
-                .map(|change| (change, change.records.iter().any(|record| carries(&record.index))))
-                .filter(|(change, inside)| *inside || carries(&change.lost))
+            let objects = applied.objects.iter();
+            let in_prefix = objects.filter(|change| change.key.as_str().starts_with(prefix));
+            in_prefix
+                .map(|change| (change, change.records.iter().any(|record| has_row(&record.index))))
+                .filter(|(change, inside)| *inside || has_row(&change.removed_rows))
                 .map(|(change, inside)| object_change(revision, change, inside))
                 .collect()
         }
@@ -209,9 +205,9 @@ fn select(touched: &Touched, what: &Selection) -> Vec<Change> {
 }
 
 fn object_change(revision: Revision, change: &ObjectChange, inside: bool) -> Change {
-    let family = change.family.clone();
+    let key = change.key.clone();
     if change.records.is_empty() || !inside {
-        return Change::Gone { revision, family };
+        return Change::Removed { revision, key };
     }
-    Change::Family { revision, family, records: change.records.clone() }
+    Change::Updated { revision, key, records: change.records.clone() }
 }

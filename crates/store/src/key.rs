@@ -1,9 +1,9 @@
 //! Record keys: opaque strings, sorted in byte order.
 //!
-//! The part before the first `#` is the object key, called the *family* in identifiers. Records
-//! with the same object key belong to one object: index lookups select them together and watches
-//! deliver them together. To keep an object's records adjacent, no key may contain a byte below `#`
-//! (space, `!`, `"`, control characters).
+//! The part before the first `#` is the object key. Records with the same object key belong to one
+//! object: index lookups select them together and watches deliver them together. To keep an
+//! object's records adjacent, no key may contain a byte below `#` (space, `!`, `"`, control
+//! characters).
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -28,7 +28,7 @@ impl Key {
 
     /// The object key: the part before `#`, or the whole key if it has no section.
     pub fn object_key(&self) -> &str {
-        self.0.split_once(SECTION_MARK).map_or(&self.0, |(family, _)| family)
+        self.0.split_once(SECTION_MARK).map_or(&self.0, |(object, _)| object)
     }
 
     /// The section name: the part after `#`.

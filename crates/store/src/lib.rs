@@ -54,8 +54,8 @@ pub trait Store: Send + Sync + 'static {
     /// The state after the latest transaction applied on this node.
     fn snapshot(&self) -> Snapshot;
 
-    /// Watches all changes to `what` after revision `from`, in order and without gaps.
-    fn watch(&self, what: Selection, from: Revision) -> Watch;
+    /// Watches all changes to `selection` after revision `from`, in order and without gaps.
+    fn watch(&self, selection: Selection, from: Revision) -> Watch;
 
     /// Commits a transaction; when it returns `Ok`, the transaction is durable and visible in
     /// [`Store::snapshot`].

@@ -50,8 +50,8 @@ impl Store for MemStore {
         Snapshot::new(self.state.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
-    fn watch(&self, what: Selection, from: Revision) -> Watch {
-        self.hub.watch(what, from)
+    fn watch(&self, selection: Selection, from: Revision) -> Watch {
+        self.hub.watch(selection, from)
     }
 
     fn commit(&self, txn: Txn) -> BoxFuture<'_, Result<Revision, CommitError>> {

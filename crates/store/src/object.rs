@@ -28,13 +28,13 @@ struct Stored<K: Kind> {
 /// Assembles an object from its records. Returns `None` if there is no spec record, and an error if
 /// this version cannot decode a record.
 pub fn assemble<K: Kind>(records: &[&Record]) -> Result<Option<Object<K>>> {
-    let Some(own) = records.iter().find(|record| record.key.section().is_none()) else {
+    let Some(spec_record) = records.iter().find(|record| record.key.section().is_none()) else {
         return Ok(None);
     };
-    let Stored::<K> { mut meta, spec } = decode(own)?;
-    meta.revision = own.revision;
+    let Stored::<K> { mut meta, spec } = decode(spec_record)?;
+    meta.revision = spec_record.revision;
     let mut status: K::Status = serde_json::from_str(&joined_sections(records))
-        .map_err(|error| undecodable(&own.key, &error))?;
+        .map_err(|error| undecodable(&spec_record.key, &error))?;
     K::summarize(&meta, &spec, &mut status);
     Ok(Some(Object { meta, spec, status }))
 }
@@ -64,50 +64,58 @@ fn undecodable(key: &Key, error: &serde_json::Error) -> Error {
 }
 
 /// Reads one object by name. `project` is the project's uid for project-scoped kinds.
-pub fn get<K: Kind>(at: &Snapshot, project: Option<Uuid>, name: &str) -> Result<Option<Object<K>>> {
-    assemble(&at.object_records(&key::object::<K>(project, name)))
+pub fn get<K: Kind>(
+    state: &Snapshot,
+    project: Option<Uuid>,
+    name: &str,
+) -> Result<Option<Object<K>>> {
+    assemble(&state.object_records(&key::object::<K>(project, name)))
 }
 
 /// Like [`get`], but a missing object is an error.
-pub fn expect<K: Kind>(at: &Snapshot, project: Option<Uuid>, name: &str) -> Result<Object<K>> {
-    get(at, project, name)?.ok_or_else(|| Error::not_found(K::KIND, name))
+pub fn expect<K: Kind>(state: &Snapshot, project: Option<Uuid>, name: &str) -> Result<Object<K>> {
+    get(state, project, name)?.ok_or_else(|| Error::not_found(K::KIND, name))
 }
 
 /// Reads one object by its object key.
-pub fn by_key<K: Kind>(at: &Snapshot, family: &str) -> Result<Option<Object<K>>> {
-    assemble(&at.object_records(family))
+pub fn by_key<K: Kind>(state: &Snapshot, object_key: &str) -> Result<Option<Object<K>>> {
+    assemble(&state.object_records(object_key))
 }
 
 /// Like [`by_key`], but skips the status sections (a pool has one per node).
-pub fn get_spec<K: Kind>(at: &Snapshot, family: &str) -> Result<Option<Object<K>>> {
-    assemble(at.get(family).as_slice())
+pub fn get_spec<K: Kind>(state: &Snapshot, object_key: &str) -> Result<Option<Object<K>>> {
+    assemble(state.get(object_key).as_slice())
 }
 
 /// One status section, without the rest of its object.
-pub fn section<T: DeserializeOwned>(at: &Snapshot, family: &str, name: &str) -> Result<Option<T>> {
-    at.read(&key::section(family, name))
+pub fn section<T: DeserializeOwned>(
+    state: &Snapshot,
+    object_key: &str,
+    name: &str,
+) -> Result<Option<T>> {
+    state.read(&key::section(object_key, name))
 }
 
 /// All objects of a kind in a project (or everywhere), in name order. Records that cannot be
 /// decoded are skipped with a warning.
-pub fn list<K: Kind>(at: &Snapshot, project: Option<Uuid>) -> Vec<Object<K>> {
+pub fn list<K: Kind>(state: &Snapshot, project: Option<Uuid>) -> Vec<Object<K>> {
     let prefix = key::prefix::<K>(project);
-    let mut families: Vec<Vec<&Record>> = Vec::new();
-    for record in at.scan(&prefix, &prefix) {
-        match families.last_mut() {
+    let mut objects: Vec<Vec<&Record>> = Vec::new();
+    for record in state.scan(&prefix, &prefix) {
+        match objects.last_mut() {
             Some(last) if last[0].key.object_key() == record.key.object_key() => last.push(record),
-            _ => families.push(vec![record]),
+            _ => objects.push(vec![record]),
         }
     }
-    families.iter().filter_map(|records| skip_broken(assemble(records))).collect()
+    objects.iter().filter_map(|records| skip_broken(assemble(records))).collect()
 }
 
 /// Objects of a kind that carry an index row, in key order.
-pub fn indexed<K: Kind>(at: &Snapshot, name: &str, value: &str) -> Vec<Object<K>> {
+pub fn indexed<K: Kind>(state: &Snapshot, name: &str, value: &str) -> Vec<Object<K>> {
     let prefix = format!("{}/", K::KIND);
-    let families = at.indexed(name, value, "");
-    let ours = families.iter().filter(|family| family.as_str().starts_with(&prefix));
-    ours.filter_map(|family| skip_broken(by_key(at, family.as_str()))).collect()
+    let object_keys = state.indexed(name, value, "");
+    let of_kind = object_keys.iter().filter(|object_key| object_key.as_str().starts_with(&prefix));
+    of_kind.filter_map(|object_key| skip_broken(by_key(state, object_key.as_str()))).collect()
 }
 
 fn skip_broken<K: Kind>(assembled: Result<Option<Object<K>>>) -> Option<Object<K>> {
@@ -139,14 +147,14 @@ pub fn create<K: Kind>(
 /// `old` was read. Increments `generation` if the spec differs.
 pub fn update<K: Kind>(
     txn: &mut Txn,
-    at: &Snapshot,
+    state: &Snapshot,
     project: Option<Uuid>,
     old: &Object<K>,
     new: &Object<K>,
     index: Vec<(String, String)>,
 ) -> Result<()> {
     let key = Key::from(key::object::<K>(project, &old.meta.name));
-    let record = at.get(key.as_str());
+    let record = state.get(key.as_str());
     let record = record.ok_or_else(|| Error::not_found(K::KIND, &old.meta.name))?;
     let mut meta = new.meta.clone();
     if new.spec != old.spec {
@@ -163,7 +171,7 @@ pub fn update<K: Kind>(
 /// Adds a write of a status section. No precondition is needed: each section has one writer.
 pub fn put_section<T: Serialize + DeserializeOwned>(
     txn: &mut Txn,
-    at: &Snapshot,
+    state: &Snapshot,
     object: &str,
     section: &str,
     value: &T,
@@ -171,11 +179,11 @@ pub fn put_section<T: Serialize + DeserializeOwned>(
 ) -> Result<()> {
     let key = Key::from(key::section(object, section));
     let wanted = to_value(value)?;
-    let mut stored = match at.get(key.as_str()) {
+    let mut stored = match state.get(key.as_str()) {
         None => wanted.clone(),
         Some(record) => decode(record)?,
     };
-    if let Some(read) = at.get(key.as_str()).and_then(|record| decode::<T>(record).ok()) {
+    if let Some(read) = state.get(key.as_str()).and_then(|record| decode::<T>(record).ok()) {
         apply_difference(&mut stored, &to_value(&read)?, &wanted);
     } else {
         stored = wanted;
@@ -185,10 +193,10 @@ pub fn put_section<T: Serialize + DeserializeOwned>(
 
 /// Adds the deletion of an object and all its sections. The commit fails if the spec record has
 /// changed since it was read.
-pub fn remove<K: Kind>(txn: &mut Txn, at: &Snapshot, project: Option<Uuid>, object: &Object<K>) {
+pub fn remove<K: Kind>(txn: &mut Txn, state: &Snapshot, project: Option<Uuid>, object: &Object<K>) {
     let key = key::object::<K>(project, &object.meta.name);
     txn.preconditions.push(Precondition::At(Key::new(&key), object.meta.revision));
-    txn.deletes.extend(at.object_records(&key).into_iter().map(|record| record.key.clone()));
+    txn.deletes.extend(state.object_records(&key).into_iter().map(|record| record.key.clone()));
 }
 
 /// Marks an object for deletion. Its controllers then clean up, and the last one removes it.
@@ -235,8 +243,8 @@ pub fn apply_difference(stored: &mut Value, read: &Value, wanted: &Value) {
     }
     match (&mut *stored, read, wanted) {
         (Value::Object(stored), Value::Object(read), Value::Object(wanted)) => {
-            for gone in read.keys().filter(|field| !wanted.contains_key(*field)) {
-                stored.remove(gone);
+            for removed in read.keys().filter(|field| !wanted.contains_key(*field)) {
+                stored.remove(removed);
             }
             for (field, value) in wanted {
                 match (stored.get_mut(field), read.get(field)) {

@@ -23,7 +23,7 @@ use crate::{Revision, Store};
 pub trait ReplicaClient: Send + Sync + 'static {
     /// Streams all changes since `known`, then all later ones. Returns once a replica accepts the
     /// request; the stream ends when the connection to that replica is lost.
-    fn follow(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>>;
+    fn subscribe(&self, view_version: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>>;
 
     /// Commits a transaction that was planned at revision `since`.
     fn commit(&self, since: Revision, txn: Txn) -> BoxFuture<'_, Committed>;
@@ -35,21 +35,21 @@ pub trait ReplicaClient: Send + Sync + 'static {
 pub struct RemoteStore {
     state: Mutex<Arc<State>>,
     hub: Arc<Hub>,
-    voters: Arc<dyn ReplicaClient>,
+    replicas: Arc<dyn ReplicaClient>,
 }
 
 impl RemoteStore {
     /// Creates a store that is empty until [`RemoteStore::run`] has connected to a replica.
-    pub fn new(voters: Arc<dyn ReplicaClient>) -> Arc<Self> {
-        Arc::new(Self { state: Mutex::default(), hub: Hub::new(0), voters })
+    pub fn new(replicas: Arc<dyn ReplicaClient>) -> Arc<Self> {
+        Arc::new(Self { state: Mutex::default(), hub: Hub::new(0), replicas })
     }
 
     /// Keeps the view up to date, failing over from one replica to the next.
     pub async fn run(&self) {
         loop {
-            let mut patches = self.voters.follow(self.known()).await;
+            let mut patches = self.replicas.subscribe(self.view_version()).await;
             while let Some(patch) = patches.next().await {
-                if !self.take(patch) {
+                if !self.apply_patch(patch) {
                     break;
                 }
             }
@@ -57,7 +57,7 @@ impl RemoteStore {
     }
 
     /// Waits until the first data has arrived.
-    pub async fn filled(&self) {
+    pub async fn wait_for_data(&self) {
         self.hub.reached(1).await;
     }
 
@@ -66,20 +66,20 @@ impl RemoteStore {
         self.hub.close();
     }
 
-    fn known(&self) -> ViewVersion {
-        let at = self.snapshot();
-        let records = at.scan("", "").map(|record| (record.key.clone(), record.revision));
-        ViewVersion { revision: at.revision(), records: records.collect() }
+    fn view_version(&self) -> ViewVersion {
+        let state = self.snapshot();
+        let records = state.scan("", "").map(|record| (record.key.clone(), record.revision));
+        ViewVersion { revision: state.revision(), records: records.collect() }
     }
 
     /// Applies a patch. Returns `false` if it comes from a replica that is behind this view.
-    fn take(&self, patch: Patch) -> bool {
+    fn apply_patch(&self, patch: Patch) -> bool {
         let mut slot = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if patch.revision <= slot.revision() {
             return patch.revision == slot.revision() && patch.is_empty();
         }
         let mut next = State::clone(&slot);
-        let touched = next.adopt(patch);
+        let touched = next.apply_patch(patch);
         *slot = Arc::new(next);
         self.hub.publish([touched]);
         true
@@ -91,20 +91,20 @@ impl Store for RemoteStore {
         Snapshot::new(self.state.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
-    fn watch(&self, what: Selection, from: Revision) -> Watch {
-        self.hub.watch(what, from)
+    fn watch(&self, selection: Selection, from: Revision) -> Watch {
+        self.hub.watch(selection, from)
     }
 
     fn commit(&self, txn: Txn) -> BoxFuture<'_, Result<Revision, CommitError>> {
         async move {
             let since = self.snapshot().revision();
-            let Committed { outcome, revision } = self.voters.commit(since, txn).await;
+            let Committed { outcome, revision } = self.replicas.commit(since, txn).await;
             // Wait after a rejection too, so that the caller does not retry on the same state.
-            let here = tokio::select! {
-                here = self.hub.reached(revision) => here,
-                () = self.voters.commit_timeout() => false,
+            let visible = tokio::select! {
+                visible = self.hub.reached(revision) => visible,
+                () = self.replicas.commit_timeout() => false,
             };
-            if outcome.is_ok() && !here {
+            if outcome.is_ok() && !visible {
                 let why = "it was committed, but this node has not received it yet";
                 return Err(CommitError::Unknown(why.to_owned()));
             }

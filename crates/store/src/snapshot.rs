@@ -57,8 +57,8 @@ impl Snapshot {
     }
 
     /// All records of the object with this key.
-    pub fn object_records(&self, family: &str) -> Vec<&Record> {
-        self.state.object_records(family)
+    pub fn object_records(&self, object_key: &str) -> Vec<&Record> {
+        self.state.object_records(object_key)
     }
 
     /// Keys of the objects that have the index row, in order and without duplicates, starting after
@@ -92,15 +92,15 @@ impl Snapshot {
     }
 
     /// Entries of a stream after a sequence number, with the hashes that verify the chain.
-    pub fn lines(&self, name: &str, after: u64) -> impl Iterator<Item = ChainEntry> {
+    pub fn chain_entries(&self, name: &str, after: u64) -> impl Iterator<Item = ChainEntry> {
         let mut before = (0, Hash::default());
-        let lines = self.stream(name, after).map(move |entry| {
+        let entries = self.stream(name, after).map(move |entry| {
             let (sequence, hash) = (entry.sequence, entry.hash);
             let former = (before.0 + 1 == sequence).then_some(before.1);
             before = (sequence, hash);
             ChainEntry { sequence, former, hash, entry: entry.value.clone() }
         });
-        lines.skip_while(move |line| line.sequence <= after)
+        entries.skip_while(move |chained| chained.sequence <= after)
     }
 
     /// The sequence number of a stream's next entry. Entries before the first retained one have

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::Revision;
-use crate::hub::{ObjectChange, Touched};
+use crate::hub::{AppliedTxn, ObjectChange};
 use crate::key::Key;
 use crate::snapshot::Record;
 use crate::txn::{Append, CommitError, CounterAdd, Precondition, Put, Txn};
@@ -61,7 +61,7 @@ pub enum Item {
 
 /// The objects that a transaction touches, each with the index rows of its replaced or deleted
 /// records.
-type Lost = BTreeMap<Key, Vec<(String, String)>>;
+type RemovedRows = BTreeMap<Key, Vec<(String, String)>>;
 
 impl State {
     pub fn revision(&self) -> Revision {
@@ -95,22 +95,22 @@ impl State {
         self.streams.get(name).map_or(1, |stream| stream.next.max(1))
     }
 
-    pub fn object_records(&self, family: &str) -> Vec<&Record> {
-        let side_by_side = self.records.range::<_, str>(from(family)).map(|(_, record)| &**record);
-        side_by_side.take_while(|record| record.key.object_key() == family).collect()
+    pub fn object_records(&self, object_key: &str) -> Vec<&Record> {
+        let adjacent = self.records.range::<_, str>(from(object_key)).map(|(_, record)| &**record);
+        adjacent.take_while(|record| record.key.object_key() == object_key).collect()
     }
 
     /// Keys of the objects that have the index row, in order, after the object key `after`.
     pub fn indexed(&self, name: &str, value: &str, after: &str) -> Vec<Key> {
-        let mut families: Vec<Key> = Vec::new();
+        let mut object_keys: Vec<Key> = Vec::new();
         for key in self.rows(name, value, after) {
-            let family = key.object_key();
-            let known = families.last().is_some_and(|last| last.as_str() == family);
-            if family > after && !known {
-                families.push(Key::new(family));
+            let object_key = key.object_key();
+            let known = object_keys.last().is_some_and(|last| last.as_str() == object_key);
+            if object_key > after && !known {
+                object_keys.push(Key::new(object_key));
             }
         }
-        families
+        object_keys
     }
 
     /// Keys of the records that carry the index row, in order, from `start` on.
@@ -128,44 +128,48 @@ impl State {
     }
 
     /// Applies a transaction as the next revision. On `Err` nothing has changed.
-    pub fn apply(&mut self, txn: &Txn) -> Result<Touched, CommitError> {
+    pub fn apply(&mut self, txn: &Txn) -> Result<AppliedTxn, CommitError> {
         self.check(txn)?;
         let revision = self.revision + 1;
-        let mut lost = Lost::new();
+        let mut removed_rows = RemovedRows::new();
         for key in &txn.deletes {
-            self.remove(key, &mut lost);
+            self.remove(key, &mut removed_rows);
         }
         for put in &txn.puts {
-            self.put(record(revision, put), &mut lost);
+            self.put(record(revision, put), &mut removed_rows);
         }
         for add in &txn.counters {
             self.add(add);
         }
         let entries = txn.appends.iter().map(|append| self.append(revision, append)).collect();
         self.revision = revision;
-        Ok(Touched { revision, families: self.changes(lost), entries })
+        Ok(AppliedTxn { revision, objects: self.changes(removed_rows), entries })
     }
 
     /// Applies a patch from a replica and advances to the patch's revision.
-    pub fn adopt(&mut self, patch: Patch) -> Touched {
-        let mut lost = Lost::new();
+    pub fn apply_patch(&mut self, patch: Patch) -> AppliedTxn {
+        let mut removed_rows = RemovedRows::new();
         for key in &patch.gone {
-            self.remove(key, &mut lost);
+            self.remove(key, &mut removed_rows);
         }
         for record in patch.records {
-            self.put(record, &mut lost);
+            self.put(record, &mut removed_rows);
         }
         self.revision = patch.revision;
-        Touched { revision: patch.revision, families: self.changes(lost), entries: Vec::new() }
+        AppliedTxn {
+            revision: patch.revision,
+            objects: self.changes(removed_rows),
+            entries: Vec::new(),
+        }
     }
 
-    fn changes(&self, lost: Lost) -> Vec<ObjectChange> {
-        let change = |(family, lost): (Key, _)| {
-            let records = self.object_records(family.as_str()).into_iter().cloned().collect();
-            ObjectChange { family, records, lost }
+    fn changes(&self, removed_rows: RemovedRows) -> Vec<ObjectChange> {
+        let change = |(object_key, removed_rows): (Key, _)| {
+            let records = self.object_records(object_key.as_str()).into_iter().cloned().collect();
+            ObjectChange { key: object_key, records, removed_rows }
         };
-        let mut changes = Vec::with_capacity(lost.len());
-        changes.extend(lost.into_iter().map(change));
+        let mut changes = Vec::with_capacity(removed_rows.len());
+        changes.extend(removed_rows.into_iter().map(change));
         changes
     }
 
@@ -177,11 +181,12 @@ impl State {
                 self.records.get(key).is_some_and(|record| record.revision == *revision)
             }
             Precondition::NoIndex(name, value) => self.rows(name, value, "").next().is_none(),
-            Precondition::NoIndexBeside(name, value, family) => {
-                self.rows(name, value, "").all(|key| key.object_key() == family.as_str())
+            Precondition::NoIndexBeside(name, value, object_key) => {
+                self.rows(name, value, "").all(|key| key.object_key() == object_key.as_str())
             }
         };
-        if let Some(index) = txn.preconditions.iter().position(|each| !holds(each)) {
+        if let Some(index) = txn.preconditions.iter().position(|precondition| !holds(precondition))
+        {
             return Err(CommitError::Precondition { index });
         }
         let mut sums: OrdMap<&str, i64> = OrdMap::new();
@@ -199,10 +204,10 @@ impl State {
         Ok(())
     }
 
-    fn remove(&mut self, key: &Key, lost: &mut Lost) {
+    fn remove(&mut self, key: &Key, removed_rows: &mut RemovedRows) {
         if let Some(record) = self.records.remove(key) {
             self.remove_rows(&record);
-            lost.entry(object_key_of(key)).or_default().extend_from_slice(&record.index);
+            removed_rows.entry(object_key_of(key)).or_default().extend_from_slice(&record.index);
         }
     }
 
@@ -212,27 +217,27 @@ impl State {
         }
     }
 
-    fn put(&mut self, record: Record, lost: &mut Lost) {
-        let lost = lost.entry(object_key_of(&record.key)).or_default();
+    fn put(&mut self, record: Record, removed_rows: &mut RemovedRows) {
+        let removed_rows = removed_rows.entry(object_key_of(&record.key)).or_default();
         // Skip rows added and removed in the same transaction: no watcher has seen them.
-        if let Some(former) = self.insert(record).filter(|it| it.revision <= self.revision) {
-            lost.extend_from_slice(&former.index);
+        if let Some(previous) = self.insert(record).filter(|it| it.revision <= self.revision) {
+            removed_rows.extend_from_slice(&previous.index);
         }
     }
 
     /// Inserts a record and returns the one it replaces.
     fn insert(&mut self, record: Record) -> Option<Arc<Record>> {
         let (key, index) = (record.key.clone(), record.index.clone());
-        let former = self.records.insert(key.clone(), Arc::new(record));
-        match &former {
-            Some(same) if same.index == index => return former,
-            Some(former) => self.remove_rows(former),
+        let previous = self.records.insert(key.clone(), Arc::new(record));
+        match &previous {
+            Some(same) if same.index == index => return previous,
+            Some(previous) => self.remove_rows(previous),
             None => {}
         }
         for (name, value) in index.iter() {
             self.index.insert((name.clone(), value.clone(), key.clone()));
         }
-        former
+        previous
     }
 
     fn add(&mut self, add: &CounterAdd) {

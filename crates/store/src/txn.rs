@@ -103,7 +103,7 @@ impl Txn {
     }
 
     /// Appends an entry to a stream if the transaction commits. For `keep`, see [`Append::keep`].
-    pub fn tell<T: Serialize>(&mut self, stream: &str, keep: u64, entry: &T) -> Result<()> {
+    pub fn append_entry<T: Serialize>(&mut self, stream: &str, keep: u64, entry: &T) -> Result<()> {
         let value = to_raw_value(entry).map_err(|error| Error::internal(error.to_string()))?;
         self.appends.push(Append { stream: stream.to_owned(), value, keep });
         Ok(())

@@ -8,9 +8,9 @@ pub const FIRST: u32 = 1;
 /// The newest version that this binary supports. `docs/cluster.md` lists what each one added.
 pub const KNOWN: u32 = 4;
 /// Added identity providers, data key rotation, and quotas of users and grants.
-pub const SHARING: u32 = 3;
+pub const SSO_AND_KEY_ROTATION: u32 = 3;
 /// Added the promotion of a worker to a replica.
-pub const RECRUITS: u32 = 3;
+pub const WORKER_PROMOTION: u32 = 3;
 /// Added join tokens with several uses.
 pub const REUSABLE_JOIN_TOKENS: u32 = 4;
 

@@ -11,7 +11,7 @@
 //! it missed. Values that were overwritten before they were sent are skipped. If the whole state is
 //! replaced, the follower ends and its node reconnects.
 //!
-//! The [`ViewPolicy`] interpret the records and decide which node may read and write them.
+//! The [`ViewPolicy`] interprets the records and decides which node may read and write them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -64,12 +64,12 @@ pub struct Committed {
 
 /// The policy for which node may read and write which records.
 pub trait ViewPolicy: Send + Sync + 'static {
-    /// Rebuilds the rules' cached data from a snapshot.
-    fn begin(&self, at: &Snapshot);
+    /// Rebuilds the policy's cached data from a snapshot.
+    fn rebuild(&self, state: &Snapshot);
 
-    /// Receives all changes in order. `at` includes them and may be newer. Returns whether the view
-    /// of every node must be recomputed.
-    fn hear(&self, at: &Snapshot, changes: &[Change]) -> bool;
+    /// Receives all changes in order. `state` includes them and may be newer. Returns whether the
+    /// view of every node must be recomputed.
+    fn apply_changes(&self, state: &Snapshot, changes: &[Change]) -> bool;
 
     /// Creates the view of a node. `guests` are the uids of the guests running there, even if their
     /// VMs are now assigned to other nodes.
@@ -77,47 +77,47 @@ pub trait ViewPolicy: Send + Sync + 'static {
 
     /// Authorizes a node's transaction. Returns the preconditions that the permission depends on,
     /// or the reason for denying it.
-    fn check(&self, at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String>;
+    fn check(&self, state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String>;
 }
 
 /// Computes the view of one node.
 pub trait ViewBuilder: Send {
-    fn look(&mut self, at: &Snapshot) -> NodeView;
+    fn build(&mut self, state: &Snapshot) -> NodeView;
 }
 
 /// A node's view of one snapshot: the visible records, and the triggers that invalidate it.
 #[derive(Debug, Default)]
 pub struct NodeView {
     records: BTreeMap<Key, Record>,
-    cues: BTreeSet<Trigger>,
+    triggers: BTreeSet<Trigger>,
 }
 
 /// A trigger for recomputing a node's view.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Trigger {
     /// Any record of this object was written or deleted.
-    Family(Key),
+    Object(Key),
     /// This record was written or deleted.
     Record(Key),
     /// A record that carries the index row was written.
     Row(String, String),
     /// This node submitted a transaction.
-    Own(String),
+    NodeCommit(String),
 }
 
 impl NodeView {
     /// Adds an object to the view, even if it does not exist yet.
-    pub fn add_object(&mut self, at: &Snapshot, family: &str) {
-        if self.cues.insert(Trigger::Family(Key::new(family))) {
-            let records = at.object_records(family).into_iter();
+    pub fn add_object(&mut self, state: &Snapshot, object_key: &str) {
+        if self.triggers.insert(Trigger::Object(Key::new(object_key))) {
+            let records = state.object_records(object_key).into_iter();
             self.records.extend(records.map(|record| (record.key.clone(), record.clone())));
         }
     }
 
     /// Adds one record to the view, without the rest of its object.
-    pub fn add_record(&mut self, at: &Snapshot, key: &str) {
-        if self.cues.insert(Trigger::Record(Key::new(key)))
-            && let Some(record) = at.get(key)
+    pub fn add_record(&mut self, state: &Snapshot, key: &str) {
+        if self.triggers.insert(Trigger::Record(Key::new(key)))
+            && let Some(record) = state.get(key)
         {
             self.records.insert(record.key.clone(), record.clone());
         }
@@ -130,53 +130,58 @@ impl NodeView {
 
     /// Recomputes the view whenever a record with this index row is written.
     pub fn watch_index(&mut self, name: &str, value: &str) {
-        self.cues.insert(Trigger::Row(name.to_owned(), value.to_owned()));
+        self.triggers.insert(Trigger::Row(name.to_owned(), value.to_owned()));
     }
 }
 
 /// Serves partial views of a store to nodes without a replica.
 pub struct ViewServer {
     store: Arc<dyn Store>,
-    rules: Arc<dyn ViewPolicy>,
+    policy: Arc<dyn ViewPolicy>,
     followers: Mutex<Followers>,
-    /// The last revision that the rules have processed.
-    heard: watch::Sender<Revision>,
+    /// The last revision that the policy has processed.
+    processed: watch::Sender<Revision>,
     /// How often the watch fell behind the retained history, for example because the whole state
     /// was replaced.
-    leaps: AtomicU64,
+    resyncs: AtomicU64,
 }
 
 #[derive(Default)]
 struct Followers {
     last: u64,
     wakes: BTreeMap<u64, Arc<Notify>>,
-    minding: BTreeMap<Trigger, BTreeSet<u64>>,
+    by_trigger: BTreeMap<Trigger, BTreeSet<u64>>,
 }
 
 impl Followers {
-    fn wake(&self, cue: &Trigger) {
-        self.wake_all(self.minding.get(cue).into_iter().flatten());
+    fn wake(&self, trigger: &Trigger) {
+        self.wake_all(self.by_trigger.get(trigger).into_iter().flatten());
     }
 
     fn wake_all<'a>(&'a self, numbers: impl Iterator<Item = &'a u64>) {
         numbers.filter_map(|number| self.wakes.get(number)).for_each(|wake| wake.notify_one());
     }
 
-    fn hear(&self, change: &Change) {
-        let (family, records, revision) = match change {
-            Change::Family { family, records, revision } => (family, &**records, *revision),
-            Change::Gone { family, revision } => (family, &[][..], *revision),
+    fn wake_for_change(&self, change: &Change) {
+        let (object_key, records, revision) = match change {
+            Change::Updated { key: object_key, records, revision } => {
+                (object_key, &**records, *revision)
+            }
+            Change::Removed { key: object_key, revision } => (object_key, &[][..], *revision),
             Change::Entry { .. } => return,
         };
-        self.wake(&Trigger::Family(family.clone()));
+        self.wake(&Trigger::Object(object_key.clone()));
         let mut written = records.iter().filter(|record| record.revision == revision).peekable();
         if written.peek().is_none() {
             // A record was deleted, but the change does not say which one.
-            let from = Bound::Included(Trigger::Record(family.clone()));
-            let of_family = |cue: &Trigger| matches!(cue, Trigger::Record(key) if key.object_key() == family.as_str());
-            let minding = self.minding.range((from, Bound::Unbounded));
-            let minding = minding.take_while(|(cue, _)| of_family(cue));
-            self.wake_all(minding.flat_map(|(_, numbers)| numbers));
+            let from = Bound::Included(Trigger::Record(object_key.clone()));
+            let of_object = |trigger: &Trigger| match trigger {
+                Trigger::Record(key) => key.object_key() == object_key.as_str(),
+                _ => false,
+            };
+            let subscribers = self.by_trigger.range((from, Bound::Unbounded));
+            let subscribers = subscribers.take_while(|(trigger, _)| of_object(trigger));
+            self.wake_all(subscribers.flat_map(|(_, numbers)| numbers));
         }
         for record in written {
             self.wake(&Trigger::Record(record.key.clone()));
@@ -187,63 +192,68 @@ impl Followers {
     }
 
     /// Replaces the triggers of a follower.
-    fn turn(&mut self, number: u64, before: &BTreeSet<Trigger>, now: &BTreeSet<Trigger>) {
-        for cue in before.difference(now) {
-            if let Some(minding) = self.minding.get_mut(cue) {
-                minding.remove(&number);
-                if minding.is_empty() {
-                    self.minding.remove(cue);
+    fn replace_triggers(
+        &mut self,
+        number: u64,
+        before: &BTreeSet<Trigger>,
+        now: &BTreeSet<Trigger>,
+    ) {
+        for trigger in before.difference(now) {
+            if let Some(subscribers) = self.by_trigger.get_mut(trigger) {
+                subscribers.remove(&number);
+                if subscribers.is_empty() {
+                    self.by_trigger.remove(trigger);
                 }
             }
         }
-        for cue in now.difference(before) {
-            self.minding.entry(cue.clone()).or_default().insert(number);
+        for trigger in now.difference(before) {
+            self.by_trigger.entry(trigger.clone()).or_default().insert(number);
         }
     }
 }
 
 impl ViewServer {
     /// Creates the service. Followers receive nothing until [`ViewServer::run`] is running.
-    pub fn new(store: Arc<dyn Store>, rules: Arc<dyn ViewPolicy>) -> Arc<Self> {
-        let (followers, heard) = (Mutex::default(), watch::Sender::new(0));
-        Arc::new(Self { store, rules, followers, heard, leaps: AtomicU64::new(0) })
+    pub fn new(store: Arc<dyn Store>, policy: Arc<dyn ViewPolicy>) -> Arc<Self> {
+        let (followers, processed) = (Mutex::default(), watch::Sender::new(0));
+        Arc::new(Self { store, policy, followers, processed, resyncs: AtomicU64::new(0) })
     }
 
     /// Wakes followers until the store shuts down.
     pub async fn run(&self) {
         loop {
-            let at = self.store.snapshot();
+            let state = self.store.snapshot();
             let everything = Selection::Prefix(String::new());
-            let mut changes = self.store.watch(everything, at.revision());
-            self.rules.begin(&at);
-            self.heard.send_replace(at.revision());
-            self.wake_everybody();
+            let mut changes = self.store.watch(everything, state.revision());
+            self.policy.rebuild(&state);
+            self.processed.send_replace(state.revision());
+            self.wake_all_followers();
             loop {
                 match changes.step().await {
                     None => return,
                     Some(Err(_)) => {
-                        self.leaps.fetch_add(1, Ordering::Release);
+                        self.resyncs.fetch_add(1, Ordering::Release);
                         break;
                     }
-                    Some(Ok(news)) => self.hear(&news, changes.seen()),
+                    Some(Ok(batch)) => self.dispatch_changes(&batch, changes.seen()),
                 }
             }
         }
     }
 
-    fn hear(&self, news: &[Change], upto: Revision) {
-        let everybody = self.rules.hear(&self.store.snapshot(), news);
-        self.heard.send_replace(upto);
-        if everybody {
-            return self.wake_everybody();
+    fn dispatch_changes(&self, batch: &[Change], upto: Revision) {
+        let affects_all = self.policy.apply_changes(&self.store.snapshot(), batch);
+        self.processed.send_replace(upto);
+        if affects_all {
+            return self.wake_all_followers();
         }
         let followers = self.lock();
-        for change in news {
-            followers.hear(change);
+        for change in batch {
+            followers.wake_for_change(change);
         }
     }
 
-    fn wake_everybody(&self) {
+    fn wake_all_followers(&self) {
         for wake in self.lock().wakes.values() {
             wake.notify_one();
         }
@@ -252,7 +262,7 @@ impl ViewServer {
     /// Streams the changes that the node is missing, then every later change to its view. The first
     /// patch is always sent, even if empty. The stream ends when the whole state is replaced,
     /// because the owners of the node's guests must then be looked up again.
-    pub fn follow(
+    pub fn subscribe(
         self: &Arc<Self>,
         node: &str,
         known: ViewVersion,
@@ -261,25 +271,29 @@ impl ViewServer {
         let wake = Arc::new(Notify::new());
         // Compute the first view immediately.
         wake.notify_one();
-        let own = Trigger::Own(node.to_owned());
+        let commit_trigger = Trigger::NodeCommit(node.to_owned());
         let number = {
             let mut followers = self.lock();
             followers.last += 1;
             let number = followers.last;
             followers.wakes.insert(number, wake.clone());
-            followers.turn(number, &BTreeSet::new(), &BTreeSet::from([own.clone()]));
+            followers.replace_triggers(
+                number,
+                &BTreeSet::new(),
+                &BTreeSet::from([commit_trigger.clone()]),
+            );
             number
         };
         let follower = Follower {
-            shares: self.clone(),
+            server: self.clone(),
             number,
             wake,
-            outlook: self.rules.view_builder(node, guests),
-            cues: BTreeSet::from([own.clone()]),
-            own,
+            builder: self.policy.view_builder(node, guests),
+            triggers: BTreeSet::from([commit_trigger.clone()]),
+            commit_trigger,
             known,
-            leaps: self.leaps.load(Ordering::Acquire),
-            begun: false,
+            resyncs: self.resyncs.load(Ordering::Acquire),
+            started: false,
         };
         futures::stream::unfold(follower, async |mut follower| {
             let patch = follower.next().await?;
@@ -290,25 +304,27 @@ impl ViewServer {
     /// Authorizes and commits a node's transaction, which was planned at revision `since`.
     pub async fn commit(&self, node: &str, since: Revision, mut txn: Txn) -> Committed {
         self.reached(since).await;
-        let at = self.store.snapshot();
-        let outcome = match self.rules.check(&at, node, &txn) {
+        let state = self.store.snapshot();
+        let outcome = match self.policy.check(&state, node, &txn) {
             // The write may have been allowed at `since`, so let the node plan again.
-            Err(_) if has_moved(&at, since, &txn) => Err(CommitError::Precondition { index: 0 }),
+            Err(_) if changed_since(&state, since, &txn) => {
+                Err(CommitError::Precondition { index: 0 })
+            }
             Err(why) => Err(CommitError::Refused(why)),
-            Ok(still) => {
-                txn.preconditions.extend(still);
+            Ok(preconditions) => {
+                txn.preconditions.extend(preconditions);
                 self.store.commit(txn).await
             }
         };
         let revision = self.store.snapshot().revision();
         // The node waits for this revision, even if the write is outside its view.
-        self.lock().wake(&Trigger::Own(node.to_owned()));
+        self.lock().wake(&Trigger::NodeCommit(node.to_owned()));
         Committed { outcome, revision }
     }
 
     async fn reached(&self, revision: Revision) {
         // Cannot fail: `self` owns the sender.
-        let _ = self.heard.subscribe().wait_for(|heard| *heard >= revision).await;
+        let _ = self.processed.subscribe().wait_for(|processed| *processed >= revision).await;
     }
 
     fn lock(&self) -> MutexGuard<'_, Followers> {
@@ -317,58 +333,59 @@ impl ViewServer {
 }
 
 /// Whether any object that the transaction writes has changed after `since` or does not exist.
-fn has_moved(at: &Snapshot, since: Revision, txn: &Txn) -> bool {
+fn changed_since(state: &Snapshot, since: Revision, txn: &Txn) -> bool {
     let written = txn.puts.iter().map(|put| &put.key).chain(&txn.deletes);
-    let mut families = written.map(|key| at.object_records(key.object_key()));
-    families
+    let mut objects = written.map(|key| state.object_records(key.object_key()));
+    objects
         .any(|records| records.is_empty() || records.iter().any(|record| record.revision > since))
 }
 
 /// Keeps one node's view up to date until dropped.
 struct Follower {
-    shares: Arc<ViewServer>,
+    server: Arc<ViewServer>,
     number: u64,
     wake: Arc<Notify>,
-    outlook: Box<dyn ViewBuilder>,
-    cues: BTreeSet<Trigger>,
-    own: Trigger,
+    builder: Box<dyn ViewBuilder>,
+    triggers: BTreeSet<Trigger>,
+    commit_trigger: Trigger,
     known: ViewVersion,
-    /// The value of `ViewServer::leaps` when this follower started.
-    leaps: u64,
-    begun: bool,
+    /// The value of `ViewServer::resyncs` when this follower started.
+    resyncs: u64,
+    started: bool,
 }
 
 impl Follower {
     async fn next(&mut self) -> Option<Patch> {
         // The node may have reconnected from a replica that is ahead of this one.
-        self.shares.reached(self.known.revision).await;
+        self.server.reached(self.known.revision).await;
         loop {
             self.wake.notified().await;
-            let at = self.shares.store.snapshot();
-            // The rules must be at least as recent as the snapshot.
-            self.shares.reached(at.revision()).await;
-            if self.shares.leaps.load(Ordering::Acquire) != self.leaps {
+            let state = self.server.store.snapshot();
+            // The policy must be at least as recent as the snapshot.
+            self.server.reached(state.revision()).await;
+            if self.server.resyncs.load(Ordering::Acquire) != self.resyncs {
                 return None;
             }
-            let is_known = at.revision() == self.known.revision;
-            if self.begun && is_known {
+            let is_known = state.revision() == self.known.revision;
+            if self.started && is_known {
                 continue;
             }
-            let NodeView { records, mut cues } = self.outlook.look(&at);
-            cues.insert(self.own.clone());
-            if cues != self.cues {
-                self.shares.lock().turn(self.number, &self.cues, &cues);
-                self.cues = cues;
-                // Changes since `at` that match only the new triggers did not wake this follower.
+            let NodeView { records, mut triggers } = self.builder.build(&state);
+            triggers.insert(self.commit_trigger.clone());
+            if triggers != self.triggers {
+                self.server.lock().replace_triggers(self.number, &self.triggers, &triggers);
+                self.triggers = triggers;
+                // Changes after `state` that match only the new triggers did not wake this
+                // follower.
                 self.wake.notify_one();
             }
-            self.begun = true;
+            self.started = true;
             if is_known {
                 // Another replica may have sent a different view of this revision. The next patch
                 // corrects that: a node rejects changes that do not advance its revision.
-                return Some(Patch { revision: at.revision(), ..Patch::default() });
+                return Some(Patch { revision: state.revision(), ..Patch::default() });
             }
-            return Some(self.difference(at.revision(), records));
+            return Some(self.difference(state.revision(), records));
         }
     }
 
@@ -389,8 +406,8 @@ impl Follower {
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        let mut followers = self.shares.lock();
+        let mut followers = self.server.lock();
         followers.wakes.remove(&self.number);
-        followers.turn(self.number, &self.cues, &BTreeSet::new());
+        followers.replace_triggers(self.number, &self.triggers, &BTreeSet::new());
     }
 }

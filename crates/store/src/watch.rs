@@ -29,15 +29,15 @@ pub enum Selection {
 #[derive(Debug, Clone)]
 pub enum Change {
     /// The object's records after this revision.
-    Family {
+    Updated {
         revision: Revision,
-        family: Key,
+        key: Key,
         records: Arc<[Record]>,
     },
     /// The object was deleted or no longer matches the selection.
-    Gone {
+    Removed {
         revision: Revision,
-        family: Key,
+        key: Key,
     },
     Entry {
         revision: Revision,
@@ -48,8 +48,8 @@ pub enum Change {
 impl Change {
     pub fn revision(&self) -> Revision {
         match self {
-            Self::Family { revision, .. }
-            | Self::Gone { revision, .. }
+            Self::Updated { revision, .. }
+            | Self::Removed { revision, .. }
             | Self::Entry { revision, .. } => *revision,
         }
     }
@@ -68,7 +68,7 @@ pub struct Compacted {
 /// [`Compacted`], never a gap.
 pub struct Watch {
     hub: Arc<Hub>,
-    what: Selection,
+    selection: Selection,
     /// Everything up to here has been delivered.
     seen: Revision,
     head: watch::Receiver<Head>,
@@ -77,11 +77,11 @@ pub struct Watch {
 impl Watch {
     pub(crate) fn new(
         hub: Arc<Hub>,
-        what: Selection,
+        selection: Selection,
         from: Revision,
         head: watch::Receiver<Head>,
     ) -> Self {
-        Self { hub, what, seen: from, head }
+        Self { hub, selection, seen: from, head }
     }
 
     /// The next changes, at least one; `None` once the store has shut down. Cancel-safe.
@@ -89,7 +89,7 @@ impl Watch {
         loop {
             match self.step().await {
                 Some(Ok(changes)) if changes.is_empty() => {}
-                told => return told,
+                result => return result,
             }
         }
     }
@@ -100,7 +100,7 @@ impl Watch {
         loop {
             let Head { revision, closed } = *self.head.borrow_and_update();
             if revision > self.seen {
-                let changes = self.hub.since(self.seen, revision, &self.what);
+                let changes = self.hub.since(self.seen, revision, &self.selection);
                 if changes.is_ok() {
                     self.seen = revision;
                 }

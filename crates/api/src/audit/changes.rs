@@ -8,7 +8,7 @@ use crate::entropy;
 use crate::resource::mask;
 
 /// Maximum number of fields, and of other objects, listed in one entry.
-pub const MOST: usize = 64;
+pub const ITEMS_MAX: usize = 64;
 
 /// Budget for values in one entry, in bytes of JSON. Values beyond it are recorded as size and
 /// hash.
@@ -16,8 +16,8 @@ const MAX_BYTES: usize = 8 << 10;
 
 /// Diffs two versions of an object. When deletion starts, all its fields are recorded as removed.
 pub fn between(before: Option<&Stored>, after: Option<&Stored>) -> Vec<AuditChange> {
-    let stays = |after: &&Stored| !after.is_going() || before.is_some_and(Stored::is_going);
-    let after = after.filter(stays);
+    let remains = |after: &&Stored| !after.is_deleting() || before.is_some_and(Stored::is_deleting);
+    let after = after.filter(remains);
     let mut found = Vec::new();
     compare("spec", before.map(|it| &it.spec), after.map(|it| &it.spec), &mut found);
     for part in ["labels", "annotations"] {
@@ -25,11 +25,11 @@ pub fn between(before: Option<&Stored>, after: Option<&Stored>) -> Vec<AuditChan
         let new = after.and_then(|after| after.meta.get(part));
         compare(&format!("meta.{part}"), old, new, &mut found);
     }
-    found.truncate(MOST);
-    let mut room = MAX_BYTES;
+    found.truncate(ITEMS_MAX);
+    let mut budget = MAX_BYTES;
     for change in &mut found {
         for value in [&mut change.before, &mut change.after].into_iter().flatten() {
-            fit(value, &mut room);
+            fit_to_budget(value, &mut budget);
         }
     }
     found
@@ -44,33 +44,39 @@ fn compare(
 ) {
     let (before, after) = (before.and_then(Value::as_object), after.and_then(Value::as_object));
     let names = after.into_iter().flat_map(Map::keys);
-    let gone = before.into_iter().flat_map(Map::keys);
-    let gone = gone.filter(|name| after.is_none_or(|after| !after.contains_key(*name)));
-    for name in names.chain(gone) {
+    let removed = before.into_iter().flat_map(Map::keys);
+    let removed = removed.filter(|name| after.is_none_or(|after| !after.contains_key(*name)));
+    for name in names.chain(removed) {
         let old = before.and_then(|before| before.get(name));
         let new = after.and_then(|after| after.get(name));
         let path = format!("{path}.{name}");
         match (old, new) {
             _ if old == new => {}
-            (None, Some(value)) | (Some(value), None) if says_nothing(value) => {}
+            (None, Some(value)) | (Some(value), None) if is_empty_value(value) => {}
             (Some(Value::Object(_)), Some(Value::Object(_)))
                 if !old.into_iter().chain(new).any(mask::is_sealed) =>
             {
                 compare(&path, old, new, found);
             }
             _ if SENSITIVE_FIELDS.contains(&&**name) => {
-                let told = |value: Option<&Value>| value?.as_str().map(digest);
-                found.push(AuditChange { field: path, before: told(old), after: told(new) });
+                let hashed = |value: Option<&Value>| value?.as_str().map(digest);
+                found.push(AuditChange { field: path, before: hashed(old), after: hashed(new) });
             }
-            _ => found.push(AuditChange { field: path, before: shown(old), after: shown(new) }),
+            _ => {
+                found.push(AuditChange {
+                    field: path,
+                    before: redacted(old),
+                    after: redacted(new),
+                });
+            }
         }
     }
 }
 
-fn shown(value: Option<&Value>) -> Option<Value> {
+fn redacted(value: Option<&Value>) -> Option<Value> {
     let mut value = value?.clone();
     mask::mask(&mut value);
-    hide(&mut value);
+    hash_sensitive_fields(&mut value);
     Some(value)
 }
 
@@ -78,7 +84,7 @@ fn shown(value: Option<&Value>) -> Option<Value> {
 pub const SENSITIVE_FIELDS: [&str; 3] = ["user_data", "meta_data", "network_config"];
 
 /// Replaces these fields with their length and hash.
-fn hide(value: &mut Value) {
+fn hash_sensitive_fields(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             for (name, value) in fields {
@@ -86,11 +92,11 @@ fn hide(value: &mut Value) {
                     Value::String(text) if SENSITIVE_FIELDS.contains(&&**name) => {
                         *value = digest(text);
                     }
-                    _ => hide(value),
+                    _ => hash_sensitive_fields(value),
                 }
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(hide),
+        Value::Array(items) => items.iter_mut().for_each(hash_sensitive_fields),
         _ => {}
     }
 }
@@ -100,7 +106,7 @@ fn digest(text: &str) -> Value {
 }
 
 /// Whether a value is empty or false, as most default fields of a new object are.
-fn says_nothing(value: &Value) -> bool {
+fn is_empty_value(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::String(text) => text.is_empty(),
@@ -110,10 +116,10 @@ fn says_nothing(value: &Value) -> bool {
     }
 }
 
-fn fit(value: &mut Value, room: &mut usize) {
+fn fit_to_budget(value: &mut Value, budget: &mut usize) {
     let text = value.to_string();
-    if let Some(left) = room.checked_sub(text.len()) {
-        *room = left;
+    if let Some(left) = budget.checked_sub(text.len()) {
+        *budget = left;
     } else {
         *value = digest(&text);
     }
@@ -129,12 +135,12 @@ mod tests {
         Stored { meta: json!({"name": "web"}), spec }
     }
 
-    fn told(before: Option<&Stored>, after: Option<&Stored>) -> Value {
+    fn diff(before: Option<&Stored>, after: Option<&Stored>) -> Value {
         serde_json::to_value(between(before, after)).unwrap()
     }
 
     #[test]
-    fn only_what_differs_is_told() {
+    fn only_changed_fields_are_recorded() {
         let old =
             stored(json!({"cpus": 2, "numa": {"policy": "strict", "pinned": false}, "a": [1]}));
         let new = stored(json!({"cpus": 4, "numa": {"policy": "strict", "pinned": true}, "b": ""}));
@@ -143,52 +149,55 @@ mod tests {
             {"field": "spec.numa.pinned", "before": false, "after": true},
             {"field": "spec.a", "before": [1]},
         ]);
-        assert_eq!(told(Some(&old), Some(&new)), expected);
-        assert_eq!(told(Some(&old), Some(&old)), json!([]));
+        assert_eq!(diff(Some(&old), Some(&new)), expected);
+        assert_eq!(diff(Some(&old), Some(&old)), json!([]));
     }
 
     #[test]
-    fn a_new_object_tells_what_was_said_and_one_that_goes_what_it_was() {
+    fn creation_and_deletion_record_non_empty_fields() {
         let web = stored(json!({"cpus": 2, "image": null, "disks": [], "protected": false}));
         let cpus = |when: &str| json!([{"field": "spec.cpus", when: 2}]);
-        assert_eq!(told(None, Some(&web)), cpus("after"));
-        assert_eq!(told(Some(&web), None), cpus("before"));
+        assert_eq!(diff(None, Some(&web)), cpus("after"));
+        assert_eq!(diff(Some(&web), None), cpus("before"));
         let mut goes = web.clone();
         goes.meta["deleting"] = "1970-01-01T00:00:00Z".into();
-        assert_eq!(told(Some(&web), Some(&goes)), cpus("before"));
+        assert_eq!(diff(Some(&web), Some(&goes)), cpus("before"));
     }
 
     #[test]
-    fn secrets_are_told_as_set_wherever_they_stand() {
+    fn secrets_are_masked_at_any_depth() {
         let spec = |text: &str| {
             let sealed = json!({"sealed": text});
             stored(json!({"key": sealed, "users": [{"password": sealed}], "in": {"deep": sealed}}))
         };
         let (old, new) = (spec("abc"), spec("def"));
         for (before, after) in [(Some(&old), Some(&new)), (None, Some(&new)), (Some(&old), None)] {
-            let told = told(before, after);
-            assert_eq!(told.as_array().map(Vec::len), Some(3), "{told}");
-            let text = told.to_string();
+            let changes = diff(before, after);
+            assert_eq!(changes.as_array().map(Vec::len), Some(3), "{changes}");
+            let text = changes.to_string();
             assert!(!text.contains("abc") && !text.contains("def"), "{text}");
             assert!(text.contains("{\"set\":true}"), "{text}");
         }
     }
 
     #[test]
-    fn what_a_guest_is_told_is_never_told_on() {
+    fn cloud_init_data_is_recorded_as_a_hash() {
         let spec = |text: &str| stored(json!({"cloud_init": {"user_data": text}}));
         let (old, new) = (spec("passwd: abc"), spec("passwd: def"));
         for (before, after) in [(Some(&old), Some(&new)), (None, Some(&new)), (Some(&old), None)] {
-            let text = told(before, after).to_string();
+            let text = diff(before, after).to_string();
             assert!(text.contains("11 bytes") && !text.contains("passwd"), "{text}");
         }
     }
 
     #[test]
-    fn what_is_too_long_is_told_by_its_hash() {
+    fn oversized_value_is_recorded_as_a_hash() {
         let long = stored(json!({"a": "x".repeat(MAX_BYTES), "b": "short"}));
-        let told = told(None, Some(&long));
-        assert!(told[0]["after"].as_str().unwrap().starts_with("(8194 bytes, SHA-256 "), "{told}");
-        assert_eq!(told[1]["after"], "short");
+        let changes = diff(None, Some(&long));
+        assert!(
+            changes[0]["after"].as_str().unwrap().starts_with("(8194 bytes, SHA-256 "),
+            "{changes}"
+        );
+        assert_eq!(changes[1]["after"], "short");
     }
 }

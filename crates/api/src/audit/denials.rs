@@ -12,10 +12,10 @@ use novacron_model::monitoring::audit::AuditResult;
 use crate::auth::Caller;
 use crate::{entropy, trace};
 
-const PAUSE: Duration = Duration::from_secs(1);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of distinct denials per commit; the rest share one entry.
-const MOST: usize = 100;
+const DISTINCT_MAX: usize = 100;
 
 /// The caller controls part of the action text, so its length is limited.
 const ACTION_BYTES_MAX: usize = 200;
@@ -30,14 +30,14 @@ pub fn denied(caller: &Caller, what: &str) {
     tracing::info!(actor = caller.actor, what, "denied");
     let Some(api) = trace::api() else { return };
     // Voters do not trust a worker's claims about callers.
-    if api.config.upwards.is_some() {
+    if api.config.upstream.is_some() {
         return;
     }
     let entry = super::entry(&api.config.node, caller, what, entropy::now(), AuditResult::Denied);
     if api.denials.add(entry) {
         tokio::spawn(async move {
             // On shutdown, write pending denials immediately.
-            api.closing.run_until_cancelled(tokio::time::sleep(PAUSE)).await;
+            api.closing.run_until_cancelled(tokio::time::sleep(FLUSH_INTERVAL)).await;
             super::write(&api, api.denials.take()).await;
         });
     }
@@ -46,26 +46,26 @@ pub fn denied(caller: &Caller, what: &str) {
 impl Denials {
     /// Adds a denial; returns whether it is the first pending one.
     fn add(&self, mut entry: AuditEntry) -> bool {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let first = waiting.is_empty();
+        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let first = pending.is_empty();
         let address = entry.address.map(|address| address.to_string()).unwrap_or_default();
         let mut key = (entry.actor.clone(), address, entry.action.clone());
-        if waiting.len() >= MOST && !waiting.contains_key(&key) {
+        if pending.len() >= DISTINCT_MAX && !pending.contains_key(&key) {
             key = Default::default();
             entry = AuditEntry { actor: "others".to_owned(), user: None, address: None, ..entry };
         }
-        match waiting.entry(key) {
+        match pending.entry(key) {
             Entry::Occupied(mut known) => known.get_mut().count += 1,
-            Entry::Vacant(place) => {
-                place.insert(entry);
+            Entry::Vacant(slot) => {
+                slot.insert(entry);
             }
         }
         first
     }
 
     fn take(&self) -> Vec<AuditEntry> {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(&mut *waiting).into_values().collect()
+        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut *pending).into_values().collect()
     }
 }
 
@@ -95,19 +95,19 @@ mod tests {
     }
 
     #[test]
-    fn denials_are_counted_by_who_and_what_and_those_of_too_many_together() {
+    fn denials_are_aggregated_and_overflow_shares_one_entry() {
         let denials = Denials::default();
         assert!(denials.add(entry("ana")));
         assert!(!denials.add(entry("ana")));
-        for number in 0..2 * MOST {
+        for number in 0..2 * DISTINCT_MAX {
             assert!(!denials.add(entry(&format!("u{number}"))));
         }
         assert!(!denials.add(entry("ana")));
-        let told = denials.take();
-        assert_eq!(told.len(), MOST + 1);
-        let count = |actor: &str| told.iter().find(|it| it.actor == actor).map(|it| it.count);
+        let entries = denials.take();
+        assert_eq!(entries.len(), DISTINCT_MAX + 1);
+        let count = |actor: &str| entries.iter().find(|it| it.actor == actor).map(|it| it.count);
         assert_eq!((count("ana"), count("u0")), (Some(3), Some(1)));
-        assert_eq!(count("others"), Some(MOST as u64 + 1));
+        assert_eq!(count("others"), Some(DISTINCT_MAX as u64 + 1));
         assert!(denials.add(entry("ana")), "the next one is the first again");
     }
 }

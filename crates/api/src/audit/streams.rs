@@ -29,10 +29,10 @@ pub fn action_of(method: &Method, route: &str) -> Option<&'static str> {
 /// Writes the entry in the background, so that guests stay accessible when the store is
 /// unavailable.
 pub fn record_access(caller: &Caller, action: &str, target: Target<'_>) {
-    let Some(api) = trace::api().filter(|api| api.config.upwards.is_none()) else { return };
-    let (at, kind) = (api.store.snapshot(), action.split('.').next().unwrap_or_default());
-    let Ok(project) = resource::scope_uid(&at, target.project) else { return };
-    let record = at.get(&(key::prefix_of(kind, Scope::Project, project) + target.name));
+    let Some(api) = trace::api().filter(|api| api.config.upstream.is_none()) else { return };
+    let (state, kind) = (api.store.snapshot(), action.split('.').next().unwrap_or_default());
+    let Ok(project) = resource::scope_uid(&state, target.project) else { return };
+    let record = state.get(&(key::prefix_of(kind, Scope::Project, project) + target.name));
     let object = record.and_then(|record| Stored::read(record.value.get())?.reference(kind));
     if project.is_some() && object.is_none() {
         return;

@@ -20,7 +20,7 @@ use crate::state::Api;
 use crate::{entropy, keys};
 
 /// The caller's account. Local callers have none.
-fn own(api: &Api, caller: &Caller) -> ApiResult<Account> {
+fn caller_account(api: &Api, caller: &Caller) -> ApiResult<Account> {
     let account = match &caller.user {
         Some(user) => Account::find(&api.store.snapshot(), user.name.as_str())?,
         None => None,
@@ -32,17 +32,17 @@ fn own(api: &Api, caller: &Caller) -> ApiResult<Account> {
 }
 
 /// Changes the password and revokes all other sessions.
-pub async fn change_password(api: &Api, caller: &Caller, asked: ChangePassword) -> ApiResult<()> {
-    let account = own(api, caller)?;
-    password::check("new_password", &asked.new_password, account.user.name())?;
-    confirm(api, ClientInfo::of(caller), &account, &asked.password).await?;
-    let new = api.passwords.hash(&asked.new_password).await?;
+pub async fn change_password(api: &Api, caller: &Caller, input: ChangePassword) -> ApiResult<()> {
+    let account = caller_account(api, caller)?;
+    password::check("new_password", &input.new_password, account.user.name())?;
+    confirm(api, ClientInfo::of(caller), &account, &input.password).await?;
+    let new = api.passwords.hash(&input.new_password).await?;
     let session = match &caller.credential {
         Credential::Token(token) if token.purpose == TokenPurpose::Session => Some(&*token.name),
         _ => None,
     };
-    let deed = AuditedAction::on::<User>("change-password", account.user.name());
-    commit::admitted(api, caller, deed, None, |request| {
+    let audited = AuditedAction::on::<User>("change-password", account.user.name());
+    commit::admitted(api, caller, audited, None, |request| {
         Ok((admit_password(request, &account, &new, session)?, ()))
     })
     .await?;
@@ -50,17 +50,17 @@ pub async fn change_password(api: &Api, caller: &Caller, asked: ChangePassword) 
 }
 
 pub fn offer_second_factor(api: &Api, caller: &Caller) -> ApiResult<SecondFactorOffer> {
-    Ok(totp::offer(own(api, caller)?.user.name())?)
+    Ok(totp::offer(caller_account(api, caller)?.user.name())?)
 }
 
 /// Enables or disables two-factor authentication.
 pub async fn choose_second_factor(
     api: &Api,
     caller: &Caller,
-    asked: SecondFactorChoice,
+    input: SecondFactorChoice,
 ) -> ApiResult<RecoveryCodes> {
-    let account = own(api, caller)?;
-    let (second_factor, codes) = match (&asked.secret, &asked.code) {
+    let account = caller_account(api, caller)?;
+    let (second_factor, codes) = match (&input.secret, &input.code) {
         (Some(secret), Some(code)) => {
             let (factor, codes) = totp::set_up(&keys::current(api)?, secret, code, entropy::now())?;
             (Some(factor), codes)
@@ -70,17 +70,17 @@ pub async fn choose_second_factor(
         }
         (None, _) => (None, Vec::new()),
     };
-    confirm(api, ClientInfo::of(caller), &account, &asked.password).await?;
-    let shown = asked.second_factor.as_deref();
-    let shown = totp::read(keys::ring(api)?, &account.credentials, shown, entropy::now());
+    confirm(api, ClientInfo::of(caller), &account, &input.password).await?;
+    let presented = input.second_factor.as_deref();
+    let presented = totp::read(keys::ring(api)?, &account.credentials, presented, entropy::now());
     let wrong = Error::new(Code::Denied, "a code from the current second factor is also required")
         .at("second_factor");
-    let Some(shown) = shown.map_err(|_| wrong.clone())? else {
+    let Some(presented) = presented.map_err(|_| wrong.clone())? else {
         return Err(invalid_credentials(api, ClientInfo::of(caller), &account, wrong).await);
     };
-    let deed = AuditedAction::on::<User>("second-factor", account.user.name());
-    commit::admitted(api, caller, deed, None, |request| {
-        Ok((set_second_factor(request, &account, &shown, second_factor.clone())?, ()))
+    let audited = AuditedAction::on::<User>("second-factor", account.user.name());
+    commit::admitted(api, caller, audited, None, |request| {
+        Ok((set_second_factor(request, &account, &presented, second_factor.clone())?, ()))
     })
     .await?;
     Ok(RecoveryCodes { codes })

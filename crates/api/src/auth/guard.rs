@@ -24,19 +24,19 @@ pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next
     // A proxy or worker in front of this server may terminate TLS.
     let tls = matches!(request.extensions().get::<Peer>(), Some(Peer::Tcp { tls: true, .. }))
         || origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
-    let visitor = ClientInfo { address: address_of(&request), tls };
-    request.extensions_mut().insert(visitor);
-    match admit(&api, &request) {
-        Err(refusal) => {
-            if refusal.error.code == Code::Unauthenticated && shows_credential(&request) {
+    let client_info = ClientInfo { address: address_of(&request), tls };
+    request.extensions_mut().insert(client_info);
+    match authenticate(&api, &request) {
+        Err(api_error) => {
+            if api_error.error.code == Code::Unauthenticated && has_credential(&request) {
                 let unknown = Caller { address: address_of(&request), ..Caller::unknown() };
                 audit::denied(&unknown, "api.enter");
             }
-            return refusal.into_response();
+            return api_error.into_response();
         }
         Ok(caller) => {
             if let Some(mut caller) = caller {
-                caller.address = caller.address.or(visitor.address);
+                caller.address = caller.address.or(client_info.address);
                 request.extensions_mut().insert(caller);
             }
         }
@@ -45,51 +45,51 @@ pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next
 }
 
 /// Whether the request carries a credential. Requests without one are not audited as denied.
-fn shows_credential(request: &Request) -> bool {
+fn has_credential(request: &Request) -> bool {
     request.headers().contains_key(header::AUTHORIZATION)
         || cookie(request.headers(), crate::SESSION_COOKIE).is_some()
 }
 
-fn admit(api: &Api, request: &Request) -> ApiResult<Option<Caller>> {
-    let open = is_open(request.method(), request.uri().path());
+fn authenticate(api: &Api, request: &Request) -> ApiResult<Option<Caller>> {
+    let public = is_public(request.method(), request.uri().path());
     let peer = request.extensions().get::<Peer>().copied();
     if let Some(Peer::Tcp { local, .. }) = peer {
         origin::check(api, local, request)?;
     }
-    if let Some(address) = address_of(request).filter(|_| is_inside(request.uri().path())) {
+    if let Some(address) = address_of(request).filter(|_| is_api_path(request.uri().path())) {
         rate_limit::of_address(api, address)?;
     }
-    if !open && !api.config.readiness.is_ready() {
+    if !public && !api.config.readiness.is_ready() {
         return Err(Error::unavailable("the store is not ready yet").hint("try again").into());
     }
-    let vouched = request.extensions().get::<RelayedCaller>().is_some();
+    let relayed = request.extensions().get::<RelayedCaller>().is_some();
     match peer {
-        _ if vouched => Ok(Some(Caller::of_node(&api.config.node))),
-        Some(Peer::Unix { .. }) if api.config.upwards.is_some() => {
+        _ if relayed => Ok(Some(Caller::of_node(&api.config.node))),
+        Some(Peer::Unix { .. }) if api.config.upstream.is_some() => {
             Ok(Some(Caller::of_node(&api.config.node)))
         }
         Some(Peer::Unix { uid }) => Ok(Some(Caller::peer(uid))),
-        Some(Peer::Member) if open => Ok(forward::caller_of(request)),
+        Some(Peer::Member) if public => Ok(forward::caller_of(request)),
         Some(Peer::Member) => {
             forward::caller_of(request).map(Some).ok_or_else(ApiError::unauthenticated)
         }
-        _ if open => Ok(credential(api, request).ok()),
+        _ if public => Ok(credential(api, request).ok()),
         _ => credential(api, request).map(Some),
     }
 }
 
 /// Whether a path is public: console files, probes, the OpenAPI document and sign-in.
-fn is_open(method: &Method, path: &str) -> bool {
+fn is_public(method: &Method, path: &str) -> bool {
     let reading = method == Method::GET || method == Method::HEAD;
     match path {
         "/v1/session" | "/v1/session/refresh" | "/v1/session/attempts" => method == Method::POST,
         "/v1/openapi.json" | "/v1/session/providers" => reading,
-        _ => !is_inside(path),
+        _ => !is_api_path(path),
     }
 }
 
 /// Whether a path belongs to the API rather than the console or a probe.
-pub fn is_inside(path: &str) -> bool {
+pub fn is_api_path(path: &str) -> bool {
     let within = |root: &str| {
         path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
@@ -114,7 +114,7 @@ fn credential(api: &Api, request: &Request) -> ApiResult<Caller> {
 
 /// Authenticates a bearer token: an API token or a session's access token.
 fn by_secret(api: &Api, secret: &str) -> Option<Caller> {
-    if !secret.starts_with(tokens::MARK) {
+    if !secret.starts_with(tokens::PREFIX) {
         return by_session(api, secret);
     }
     let hash = entropy::sha256_hex(secret);
@@ -125,16 +125,16 @@ fn by_secret(api: &Api, secret: &str) -> Option<Caller> {
 fn by_session(api: &Api, access: &str) -> Option<Caller> {
     let now = entropy::now();
     let name = session_tokens::verify(&keys::current(api).ok()?, access, now)?;
-    let at = api.store.snapshot();
-    let session = object::get::<Token>(&at, None, &name).ok()??;
-    let holds =
-        session.spec.purpose == TokenPurpose::Session && token::is_valid(&at, now, &session);
-    holds.then(|| Caller::token(&session))
+    let state = api.store.snapshot();
+    let session = object::get::<Token>(&state, None, &name).ok()??;
+    let valid =
+        session.spec.purpose == TokenPurpose::Session && token::is_valid(&state, now, &session);
+    valid.then(|| Caller::token(&session))
 }
 
 pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let lines = headers.get_all(header::COOKIE).iter();
     let pairs = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(';'));
     let mut named = pairs.filter_map(|pair| pair.trim().split_once('='));
-    named.find(|(held, _)| *held == name).map(|(_, value)| value)
+    named.find(|(cookie_name, _)| *cookie_name == name).map(|(_, value)| value)
 }

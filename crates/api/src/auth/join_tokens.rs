@@ -6,7 +6,7 @@ use novacron_model::{Error, JoinString, JoinToken};
 use serde_json::Value;
 
 use super::Caller;
-use super::tokens::reveal;
+use super::tokens::add_secret;
 use crate::entropy;
 use crate::problem::ApiResult;
 use crate::resource::idempotency::Claim;
@@ -25,18 +25,18 @@ pub async fn create_token(
     let draft: Draft<JoinToken> = body::strict(draft)?;
     let invite = api.config.cluster.invite(draft.spec.loopback).await?;
     let secret = entropy::random_secret()?;
-    let invitation = JoinString::new(&invite.address, &invite.fingerprint, &secret)?;
+    let join_string = JoinString::new(&invite.address, &invite.fingerprint, &secret)?;
     let hash = entropy::sha256_hex(&secret);
     let name = draft.meta.name.clone();
     let created = create_from::<JoinToken>(api, caller, None, idempotency, name, |request| {
         Ok(join_token::issue(request, draft.clone(), &hash)?)
     })
     .await?;
-    let ours = join_token::find(&api.store.snapshot(), entropy::now(), &hash);
-    if ours.is_none_or(|token| token.meta.uid != created.shown.meta.uid) {
+    let stored = join_token::find(&api.store.snapshot(), entropy::now(), &hash);
+    if stored.is_none_or(|token| token.meta.uid != created.rendered.meta.uid) {
         let error =
             Error::conflict("this idempotency key already created a join token; it was shown once");
         return Err(error.hint("delete that token and create another").into());
     }
-    reveal(created, &invitation.to_string())
+    add_secret(created, &join_string.to_string())
 }

@@ -46,8 +46,8 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> ApiResult<SignInLink> {
         ..TokenSpec::default()
     };
     let hash = entropy::sha256_hex(&code);
-    let deed = AuditedAction::on::<Token>("create", &meta.name);
-    commit::admitted(api, caller, deed, None, |request| {
+    let audited = AuditedAction::on::<Token>("create", &meta.name);
+    commit::admitted(api, caller, audited, None, |request| {
         let draft = Draft { meta: meta.clone(), spec: spec.clone() };
         Ok((token::issue(request, draft, &hash)?, ()))
     })
@@ -70,8 +70,8 @@ pub async fn invite(
     }
     let code = entropy::random_secret()?;
     let hash = entropy::sha256_hex(&code);
-    let deed = AuditedAction::on::<User>("reset-password", target.name);
-    commit::admitted(api, caller, deed, None, |request| {
+    let audited = AuditedAction::on::<User>("reset-password", target.name);
+    commit::admitted(api, caller, audited, None, |request| {
         Ok((user::account::invite(request, target.name, reset, &hash)?, ()))
     })
     .await?;

@@ -9,7 +9,7 @@ use novacron_control::identity::user::backoff::{self, FREE_FOR_ADDRESS, FREE_FOR
 use novacron_model::Time;
 use novacron_model::identity::user::SignInLock;
 
-const KEPT_MAX: usize = 10_000;
+const SOURCES_MAX: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub struct Attempts(Mutex<BTreeMap<Source, SignInLock>>);
@@ -37,22 +37,22 @@ impl Attempts {
     }
 
     pub fn failed(&self, source: Source, now: Time) {
-        let mut kept = self.lock();
-        if kept.len() >= KEPT_MAX {
-            kept.retain(|_, lock| !backoff::is_forgotten(lock, now));
+        let mut locks = self.lock();
+        if locks.len() >= SOURCES_MAX {
+            locks.retain(|_, lock| !backoff::is_forgotten(lock, now));
         }
-        if kept.len() >= KEPT_MAX {
-            let first = kept.iter().min_by_key(|(_, lock)| lock.until);
+        if locks.len() >= SOURCES_MAX {
+            let first = locks.iter().min_by_key(|(_, lock)| lock.until);
             if let Some(first) = first.map(|(source, _)| source.clone()) {
-                kept.remove(&first);
+                locks.remove(&first);
             }
         }
         let free = match source {
             Source::Address(_) => FREE_FOR_ADDRESS,
             Source::Name(_) => FREE_FOR_USER,
         };
-        let lock = backoff::next(kept.get(&source), free, now);
-        kept.insert(source, lock);
+        let lock = backoff::next(locks.get(&source), free, now);
+        locks.insert(source, lock);
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Source, SignInLock>> {
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_held_up_longer_and_longer() {
+    fn address_is_locked_out_with_its_ipv6_network() {
         let (attempts, now) = (Attempts::default(), Time(1_000_000));
         let one = Source::address("2001:db8::1".parse().unwrap());
         let neighbour = Source::address("2001:db8::2".parse().unwrap());
@@ -83,9 +83,9 @@ mod tests {
     #[test]
     fn memory_is_bounded() {
         let (attempts, now) = (Attempts::default(), Time(1_000_000));
-        for name in 0..KEPT_MAX + 10 {
+        for name in 0..SOURCES_MAX + 10 {
             attempts.failed(Source::Name(name.to_string()), now);
         }
-        assert_eq!(attempts.lock().len(), KEPT_MAX);
+        assert_eq!(attempts.lock().len(), SOURCES_MAX);
     }
 }

@@ -19,8 +19,8 @@ pub fn check(api: &Api, local: SocketAddr, request: &Request) -> ApiResult<()> {
         let error = Error::new(Code::Invalid, "the request needs one Host header");
         return Err(ApiError::malformed(error.at("Host")));
     };
-    let meant = request.uri().authority().map_or(host, |authority| authority.as_str());
-    if !is_ours(api, local.ip(), host) || !is_ours(api, local.ip(), meant) {
+    let uri_host = request.uri().authority().map_or(host, |authority| authority.as_str());
+    if !is_own_host(api, local.ip(), host) || !is_own_host(api, local.ip(), uri_host) {
         return Err(denied("this server does not accept that host name", "Host"));
     }
     let safe = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
@@ -48,7 +48,7 @@ fn denied(message: &str, field: &str) -> ApiError {
 
 /// Whether `Host` names this server: the connected address, any loopback address on a loopback
 /// connection, or a configured name or address. The port is ignored because tunnels change it.
-fn is_ours(api: &Api, local: IpAddr, authority: &str) -> bool {
+fn is_own_host(api: &Api, local: IpAddr, authority: &str) -> bool {
     let name = without_port(authority);
     if let Ok(address) = name.trim_matches(['[', ']']).parse::<IpAddr>() {
         let same = address.to_canonical() == local.to_canonical();

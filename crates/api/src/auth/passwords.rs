@@ -19,7 +19,7 @@ const WAITING_MAX: usize = 16;
 /// Niceness of the hashing threads; see nice(2).
 const NICE: i32 = 15;
 /// `Retry-After` in seconds when the queue is full.
-const PAUSE_S: u64 = 3;
+const RETRY_AFTER_S: u64 = 3;
 /// A dummy hash with the same cost, verified when an account has no password. It matches nothing.
 pub const DUMMY_HASH: &str = "$argon2id$v=19$m=65536,t=3,p=2$bm9ib2R5IGhhcyB0aGlzLg$\
     AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
@@ -27,7 +27,7 @@ pub const DUMMY_HASH: &str = "$argon2id$v=19$m=65536,t=3,p=2$bm9ib2R5IGhhcyB0aGl
 #[derive(Debug)]
 pub struct Passwords {
     hashing: Arc<Semaphore>,
-    places: Arc<Semaphore>,
+    queue: Arc<Semaphore>,
 }
 
 impl Default for Passwords {
@@ -35,11 +35,8 @@ impl Default for Passwords {
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = (cores / 2).clamp(1, 4);
-        let places = threads * WAITING_MAX;
-        Self {
-            hashing: Arc::new(Semaphore::new(threads)),
-            places: Arc::new(Semaphore::new(places)),
-        }
+        let queue = threads * WAITING_MAX;
+        Self { hashing: Arc::new(Semaphore::new(threads)), queue: Arc::new(Semaphore::new(queue)) }
     }
 }
 
@@ -63,11 +60,11 @@ impl Passwords {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> ApiResult<T> {
-        let place = self.places.clone().try_acquire_owned().map_err(|_| busy())?;
+        let slot = self.queue.clone().try_acquire_owned().map_err(|_| busy())?;
         let closed = |_| Error::internal("password hashing is unavailable");
-        let turn = self.hashing.clone().acquire_owned().await.map_err(closed)?;
+        let permit = self.hashing.clone().acquire_owned().await.map_err(closed)?;
         // Hold both permits until the work is done, even if the client disconnects.
-        let done = spawn(work, [place, turn])?;
+        let done = spawn(work, [slot, permit])?;
         Ok(done.await.map_err(|_| Error::internal("a password could not be hashed"))?)
     }
 }
@@ -76,19 +73,19 @@ fn spawn<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
     held: [OwnedSemaphorePermit; 2],
 ) -> Result<oneshot::Receiver<T>> {
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let thread = std::thread::Builder::new().name("password".to_owned()).spawn(move || {
         // Linux priorities are per thread. On failure, hashing just competes more with other work.
         let _ = rustix::process::setpriority_process(None, NICE);
         let result = work();
         drop(held);
-        // The requester may have gone.
-        let _ = tell.send(result);
+        // The client may have disconnected.
+        let _ = sender.send(result);
     });
     thread.map_err(|error| {
         Error::unavailable(format!("cannot start a thread to hash a password: {error}"))
     })?;
-    Ok(told)
+    Ok(receiver)
 }
 
 fn hash(password: &str, salt: &[u8]) -> Result<String> {
@@ -104,7 +101,7 @@ fn hash(password: &str, salt: &[u8]) -> Result<String> {
 
 fn busy() -> ApiError {
     let error = Error::unavailable("too many concurrent sign-ins");
-    ApiError::from(error.hint(format!("try again in {PAUSE_S} s"))).retry_after(PAUSE_S)
+    ApiError::from(error.hint(format!("try again in {RETRY_AFTER_S} s"))).retry_after(RETRY_AFTER_S)
 }
 
 #[cfg(test)]
@@ -112,24 +109,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobodys_hash_costs_as_much_as_any() {
+    fn dummy_hash_costs_as_much_as_a_real_one() {
         let hashed = hash("correct horse battery staple", &[1; 16]).unwrap();
         let cost = |hash: &str| hash.split('$').take(4).collect::<Vec<_>>().join("$");
         assert_eq!(cost(&hashed), cost(DUMMY_HASH));
         assert_eq!(hashed.len(), DUMMY_HASH.len());
-        let right = |password: &str, hash: &str| {
+        let verify = |password: &str, hash: &str| {
             Argon2::default().verify_password(password.as_bytes(), hash)
         };
-        assert!(right("correct horse battery staple", &hashed).is_ok());
-        assert!(right("correct horse battery stable", &hashed).is_err());
+        assert!(verify("correct horse battery staple", &hashed).is_ok());
+        assert!(verify("correct horse battery stable", &hashed).is_err());
         // The dummy hash must parse, and fail only at the comparison.
-        assert_eq!(right("", DUMMY_HASH), Err(argon2::password_hash::Error::PasswordInvalid));
+        assert_eq!(verify("", DUMMY_HASH), Err(argon2::password_hash::Error::PasswordInvalid));
     }
 
     #[tokio::test]
-    async fn who_finds_no_place_is_told_to_come_again() {
-        let (hashing, places) = (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(2)));
-        let passwords = Passwords { hashing, places };
+    async fn full_queue_returns_retry_after() {
+        let (hashing, queue) = (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(2)));
+        let passwords = Passwords { hashing, queue };
         let (go, held) = std::sync::mpsc::channel::<()>();
         let first = passwords.run(move || held.recv().is_ok());
         let second = passwords.run(|| 2);
@@ -140,7 +137,7 @@ mod tests {
         };
         let (first, second, refused) = tokio::join!(first, second, third);
         assert_eq!((first.unwrap(), second.unwrap()), (true, 2));
-        assert_eq!((refused.status.as_u16(), refused.retry_after), (503, Some(PAUSE_S)));
+        assert_eq!((refused.status.as_u16(), refused.retry_after), (503, Some(RETRY_AFTER_S)));
         assert_eq!(passwords.run(|| 4).await.unwrap(), 4);
     }
 }

@@ -19,7 +19,7 @@ mod oidc;
 
 use novacron_control::identity::provider::sign_in::{self, Profile};
 use novacron_model::identity::provider::{
-    BeginSignIn, ProviderAnswer, ProviderKind, SignInAttempt, SignInProviders,
+    BeginSignIn, ProviderKind, ProviderResponse, SignInAttempt, SignInProviders,
 };
 use novacron_model::{Code, Error, Object, Provider, Result, Seconds, User};
 use novacron_store::object;
@@ -52,14 +52,14 @@ pub fn redirect_uri(api: &Api, provider: &str) -> String {
 
 pub async fn begin(
     api: &Api,
-    visitor: ClientInfo,
-    asked: &BeginSignIn,
+    client_info: ClientInfo,
+    input: &BeginSignIn,
 ) -> ApiResult<SignInAttempt> {
-    rate_limit::of_sign_in(api, visitor)?;
+    rate_limit::of_sign_in(api, client_info)?;
     let provider =
-        object::expect::<Provider>(&api.store.snapshot(), None, asked.provider.as_str())?;
-    let client = client(api, &provider, asked.device).await?;
-    let (flow, url, user_code, interval) = if asked.device {
+        object::expect::<Provider>(&api.store.snapshot(), None, input.provider.as_str())?;
+    let client = client(api, &provider, input.device).await?;
+    let (flow, url, user_code, interval) = if input.device {
         let device = client.authorize_device().await?;
         let url = device.verification_uri_complete.unwrap_or(device.verification_uri);
         (Flow::Device(device.device_code), url, Some(device.user_code), Some(device.interval))
@@ -77,18 +77,18 @@ pub async fn begin(
 /// Opens a session for the user that the provider identifies, and returns its name.
 pub(super) async fn finish(
     api: &Api,
-    visitor: ClientInfo,
-    answer: &ProviderAnswer,
+    client_info: ClientInfo,
+    response: &ProviderResponse,
 ) -> ApiResult<String> {
-    rate_limit::of_sign_in(api, visitor)?;
-    let provider = object::expect::<Provider>(&api.store.snapshot(), None, answer.name.as_str())?;
-    let entered = match identify(api, &provider, answer).await {
-        Ok(profile) => enter(api, visitor, &provider, &profile).await,
+    rate_limit::of_sign_in(api, client_info)?;
+    let provider = object::expect::<Provider>(&api.store.snapshot(), None, response.name.as_str())?;
+    let result = match identify(api, &provider, response).await {
+        Ok(profile) => open_session(api, client_info, &provider, &profile).await,
         Err(error) => Err(error.into()),
     };
-    entered.inspect_err(|refusal| {
-        if matches!(refusal.error.code, Code::Unauthenticated | Code::Denied) {
-            audit::denied(&visitor.nobody(), "user.sign-in");
+    result.inspect_err(|api_error| {
+        if matches!(api_error.error.code, Code::Unauthenticated | Code::Denied) {
+            audit::denied(&client_info.nobody(), "user.sign-in");
         }
     })
 }
@@ -96,13 +96,13 @@ pub(super) async fn finish(
 async fn identify(
     api: &Api,
     provider: &Object<Provider>,
-    answer: &ProviderAnswer,
+    response: &ProviderResponse,
 ) -> Result<Profile> {
     let flow =
-        Attempt::open(&keys::current(api)?, &answer.attempt, provider.meta.uid, entropy::now())?;
+        Attempt::open(&keys::current(api)?, &response.attempt, provider.meta.uid, entropy::now())?;
     let client = client(api, provider, matches!(flow, Flow::Device(_))).await?;
     let (tokens, nonce) = match &flow {
-        Flow::Browser(browser) => (client.redeem(browser, answer).await?, Some(&*browser.nonce)),
+        Flow::Browser(browser) => (client.redeem(browser, response).await?, Some(&*browser.nonce)),
         Flow::Device(code) => (client.poll(code).await?, None),
     };
     match provider.spec.kind {
@@ -111,16 +111,16 @@ async fn identify(
     }
 }
 
-async fn enter(
+async fn open_session(
     api: &Api,
-    visitor: ClientInfo,
+    client_info: ClientInfo,
     provider: &Object<Provider>,
     profile: &Profile,
 ) -> ApiResult<String> {
     if !sign_in::is_allowed(provider, profile) {
         commit::admitted(
             api,
-            &visitor.nobody(),
+            &client_info.nobody(),
             AuditedAction::on::<User>("refuse", ""),
             None,
             |request| Ok((sign_in::deny_sign_in(request, provider, profile)?, ())),
@@ -132,23 +132,24 @@ async fn enter(
             .into());
     }
     let name = sign_in::name(&api.store.snapshot(), provider, profile);
-    let (caller, deed) = (visitor.named(&name), AuditedAction::on::<User>("sign-in", &name));
-    let opened = commit::admitted(api, &caller, deed, None, |request| {
-        Ok(sign_in::complete_sign_in(request, provider, profile, visitor.address)?)
+    let (caller, audited) = (client_info.named(&name), AuditedAction::on::<User>("sign-in", &name));
+    let opened = commit::admitted(api, &caller, audited, None, |request| {
+        Ok(sign_in::complete_sign_in(request, provider, profile, client_info.address)?)
     });
     Ok(opened.await?.0)
 }
 
 async fn client(api: &Api, provider: &Object<Provider>, device: bool) -> Result<Client> {
     let spec = &provider.spec;
-    let (server, usual) = match spec.kind {
+    let (server, default_scopes) = match spec.kind {
         ProviderKind::Oidc => (oidc::discover(&spec.issuer).await?, oidc::SCOPES),
         ProviderKind::Github => (github::server(&spec.issuer), github::SCOPES),
     };
-    let own = spec.device_client.as_ref().filter(|_| device).unwrap_or(&spec.client);
-    let secret = own.secret.as_ref().map(|secret| keys::ring(api)?.open(secret)).transpose()?;
-    let scope = spec.scopes.iter().fold(usual.to_owned(), |all, scope| all + " " + scope);
-    Ok(Client { server, id: own.id.clone(), secret, scope })
+    let registration = spec.device_client.as_ref().filter(|_| device).unwrap_or(&spec.client);
+    let secret =
+        registration.secret.as_ref().map(|secret| keys::ring(api)?.open(secret)).transpose()?;
+    let scope = spec.scopes.iter().fold(default_scopes.to_owned(), |all, scope| all + " " + scope);
+    Ok(Client { server, id: registration.id.clone(), secret, scope })
 }
 
 /// A rejected sign-in. Unlike with passwords, stating the reason does not help an attacker.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub const LIFETIME: Seconds = Seconds(15 * 60);
 /// Tolerated clock skew between nodes, in seconds.
-const SLACK_S: i64 = 60;
+const CLOCK_SKEW_S: i64 = 60;
 const DAY_S: i64 = 24 * 60 * 60;
 
 const ALGORITHM: &str = "EdDSA";
@@ -59,11 +59,11 @@ pub fn sign(key: &DataKey, session: &str, now: Time) -> Result<(String, Time)> {
         exp: expires.0 / 1000,
     };
     let message = format!("{}.{}", part(&header)?, part(&claims)?);
-    let signature = URL_SAFE_NO_PAD.encode(pair(key, day)?.sign(message.as_bytes()));
+    let signature = URL_SAFE_NO_PAD.encode(key_pair(key, day)?.sign(message.as_bytes()));
     Ok((format!("{message}.{signature}"), expires))
 }
 
-/// The name of the session that an access token is for, if it is one of ours and valid now.
+/// Returns the session name of an access token that this cluster issued and that is valid now.
 pub fn verify(key: &DataKey, token: &str, now: Time) -> Option<String> {
     let (message, signature) = token.rsplit_once('.')?;
     let (header, claims) = message.split_once('.')?;
@@ -76,27 +76,27 @@ pub fn verify(key: &DataKey, token: &str, now: Time) -> Option<String> {
         return None;
     }
     let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-    let pair = pair(key, day).ok()?;
-    let public = UnparsedPublicKey::new(&ED25519, pair.public_key().as_ref());
+    let key_pair = key_pair(key, day).ok()?;
+    let public = UnparsedPublicKey::new(&ED25519, key_pair.public_key().as_ref());
     public.verify(message.as_bytes(), &signature).ok()?;
     let claims: Claims = read(claims)?;
-    let meant = claims.iss == ISSUER && claims.aud == AUDIENCE;
-    let timely = claims.nbf <= seconds + SLACK_S && seconds < claims.exp;
-    (meant && timely).then_some(claims.sid)
+    let addressed_to_us = claims.iss == ISSUER && claims.aud == AUDIENCE;
+    let timely = claims.nbf <= seconds + CLOCK_SKEW_S && seconds < claims.exp;
+    (addressed_to_us && timely).then_some(claims.sid)
 }
 
 /// Creates a refresh token: session name, refresh number and HMAC.
 pub fn sign_refresh(key: &DataKey, session: &str, number: u64) -> String {
     let text = format!("{session}.{number}");
-    let proof = URL_SAFE_NO_PAD.encode(hmac::sign(&refresh_key(key), text.as_bytes()));
-    format!("{text}.{proof}")
+    let mac_tag = URL_SAFE_NO_PAD.encode(hmac::sign(&refresh_key(key), text.as_bytes()));
+    format!("{text}.{mac_tag}")
 }
 
 /// Verifies a refresh token and returns its session and number.
 pub fn verify_refresh(key: &DataKey, token: &str) -> Option<(String, u64)> {
-    let (text, proof) = token.rsplit_once('.')?;
-    let proof = URL_SAFE_NO_PAD.decode(proof).ok()?;
-    hmac::verify(&refresh_key(key), text.as_bytes(), &proof).ok()?;
+    let (text, mac_tag) = token.rsplit_once('.')?;
+    let mac_tag = URL_SAFE_NO_PAD.decode(mac_tag).ok()?;
+    hmac::verify(&refresh_key(key), text.as_bytes(), &mac_tag).ok()?;
     let (session, number) = text.split_once('.')?;
     Some((session.to_owned(), number.parse().ok()?))
 }
@@ -105,7 +105,7 @@ fn refresh_key(key: &DataKey) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, derived(key, "refresh tokens").as_ref())
 }
 
-fn pair(key: &DataKey, day: i64) -> Result<Ed25519KeyPair> {
+fn key_pair(key: &DataKey, day: i64) -> Result<Ed25519KeyPair> {
     let seed = derived(key, &format!("access tokens of day {day}"));
     Ed25519KeyPair::from_seed_unchecked(seed.as_ref())
         .map_err(|_| Error::internal("cannot derive the signing key for access tokens"))
@@ -141,7 +141,7 @@ mod tests {
     /// Signs an arbitrary header and claims with the valid key of a day.
     fn forged(header: &Value, claims: &Value, day: i64) -> String {
         let message = format!("{}.{}", part(header).unwrap(), part(claims).unwrap());
-        let signature = pair(&key(), day).unwrap().sign(message.as_bytes());
+        let signature = key_pair(&key(), day).unwrap().sign(message.as_bytes());
         format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
     }
 
@@ -152,28 +152,28 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_for_a_quarter_of_an_hour_and_under_its_key() {
+    fn access_token_is_bound_to_its_lifetime_and_key() {
         let (token, expires) = sign(&key(), "s", NOW).unwrap();
         assert_eq!(expires, NOW.plus(LIFETIME));
         assert_eq!(verify(&key(), &token, NOW).as_deref(), Some("s"));
         assert!(verify(&key(), &token, Time(expires.0 - 1)).is_some());
         assert!(verify(&key(), &token, expires).is_none());
         assert!(verify(&DataKey::new([8; 32]), &token, NOW).is_none());
-        // One that was made right before midnight outlives its key's day.
+        // A token issued just before midnight stays valid on the next day.
         let midnight = Time((DAY + 1) * DAY_S * 1000);
         let (late, _) = sign(&key(), "s", Time(midnight.0 - 1000)).unwrap();
         assert!(verify(&key(), &late, midnight.plus(Seconds(60))).is_some());
     }
 
     #[test]
-    fn only_one_form_of_token_is_taken() {
+    fn unexpected_headers_and_claims_are_rejected() {
         let seconds = NOW.0 / 1000;
         let header = json!({ "alg": "EdDSA", "typ": TYPE, "kid": DAY.to_string() });
         let claims = json!({
             "iss": ISSUER, "aud": AUDIENCE, "sid": "s", "nbf": seconds, "exp": seconds + 60,
         });
-        let taken = |token: &str| verify(&key(), token, NOW).is_some();
-        assert!(taken(&forged(&header, &claims, DAY)));
+        let is_accepted = |token: &str| verify(&key(), token, NOW).is_some();
+        assert!(is_accepted(&forged(&header, &claims, DAY)));
         for (field, value) in [
             ("alg", json!("none")),
             ("alg", json!("HS256")),
@@ -189,24 +189,24 @@ mod tests {
             ("crit", json!(["exp"])),
         ] {
             let header = changed(&header, field, value.clone());
-            assert!(!taken(&forged(&header, &claims, DAY)), "{field} {value}");
+            assert!(!is_accepted(&forged(&header, &claims, DAY)), "{field} {value}");
         }
         for (field, value) in [
             ("iss", json!("other")),
             ("aud", json!("other")),
             ("aud", json!([AUDIENCE, "other"])),
-            ("nbf", json!(seconds + SLACK_S + 1)),
+            ("nbf", json!(seconds + CLOCK_SKEW_S + 1)),
             ("exp", json!(seconds)),
             ("exp", Value::Null),
             ("scope", json!("more")),
         ] {
             let claims = changed(&claims, field, value.clone());
-            assert!(!taken(&forged(&header, &claims, DAY)), "{field} {value}");
+            assert!(!is_accepted(&forged(&header, &claims, DAY)), "{field} {value}");
         }
     }
 
     #[test]
-    fn a_token_that_was_tampered_with_is_none() {
+    fn tampered_token_is_rejected() {
         let (token, _) = sign(&key(), "session-a", NOW).unwrap();
         let parts: Vec<&str> = token.split('.').collect();
         let (other, _) = sign(&key(), "session-b", NOW).unwrap();
@@ -214,7 +214,7 @@ mod tests {
         let unsigned =
             part(&json!({ "alg": "none", "typ": TYPE, "kid": DAY.to_string() })).unwrap();
         // Algorithm confusion: the public key as an HMAC secret fools a verifier that trusts `alg`.
-        let public = pair(&key(), DAY).unwrap().public_key().as_ref().to_vec();
+        let public = key_pair(&key(), DAY).unwrap().public_key().as_ref().to_vec();
         let confused =
             part(&json!({ "alg": "HS256", "typ": TYPE, "kid": DAY.to_string() })).unwrap();
         let message = format!("{confused}.{}", parts[1]);

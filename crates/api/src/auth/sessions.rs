@@ -35,12 +35,13 @@ pub fn grant(api: &Api, name: &str, number: u64) -> ApiResult<Granted> {
 
 /// Describes the caller for `GET /v1/session`.
 pub fn describe(api: &Api, caller: &Caller) -> Session {
-    let at = api.store.snapshot();
-    let rights = crate::authz::caller_permissions(&at, caller);
-    let system = rights.is_none_or(|rights| !rights.at(AccessScope::System).is_none());
+    let state = api.store.snapshot();
+    let permissions = crate::authz::caller_permissions(&state, caller);
+    let system =
+        permissions.is_none_or(|permissions| !permissions.at(AccessScope::System).is_none());
     let account = caller.user.as_ref().and_then(|user| {
-        let found = object::get::<User>(&at, None, user.name.as_str()).ok()??;
-        let factor = Credentials::of(&at, &found).ok()?.second_factor;
+        let found = object::get::<User>(&state, None, user.name.as_str()).ok()??;
+        let factor = Credentials::of(&state, &found).ok()?.second_factor;
         let left = factor.map_or(0, |factor| factor.recovery.len());
         Some(Account {
             name: user.name.clone(),
@@ -56,25 +57,25 @@ pub fn describe(api: &Api, caller: &Caller) -> Session {
 }
 
 /// Refreshes a session with its refresh token.
-pub async fn renew(api: &Api, visitor: ClientInfo, refresh: &str) -> ApiResult<Granted> {
-    let shown = session_tokens::verify_refresh(&keys::current(api)?, refresh);
-    let (name, number) = shown.ok_or_else(ApiError::unauthenticated)?;
-    let caller = visitor.nobody();
-    let deed = AuditedAction::on::<Token>("renew", &name);
-    let renewed = commit::admitted(api, &caller, deed, None, |request| {
+pub async fn renew(api: &Api, client_info: ClientInfo, refresh: &str) -> ApiResult<Granted> {
+    let verified = session_tokens::verify_refresh(&keys::current(api)?, refresh);
+    let (name, number) = verified.ok_or_else(ApiError::unauthenticated)?;
+    let caller = client_info.nobody();
+    let audited = AuditedAction::on::<Token>("renew", &name);
+    let renewed = commit::admitted(api, &caller, audited, None, |request| {
         Ok(session::renew(request, &name, number)?)
     })
     .await;
     let renewal = match renewed {
         Ok((renewal, _)) => renewal,
         // Keep sessions alive without quorum or with a full disk, when operators most need access.
-        Err(refusal)
-            if matches!(refusal.error.code, Code::Unavailable | Code::StorageFull)
+        Err(api_error)
+            if matches!(api_error.error.code, Code::Unavailable | Code::StorageFull)
                 && session::is_newest(&api.store.snapshot(), entropy::now(), &name, number) =>
         {
             Renewal::Next(number)
         }
-        Err(refusal) => return Err(refusal),
+        Err(api_error) => return Err(api_error),
     };
     match renewal {
         Renewal::Next(number) => grant(api, &name, number),
@@ -104,8 +105,8 @@ pub async fn sign_out(api: &Api, caller: &Caller) -> ApiResult<()> {
 /// The `Set-Cookie` values for a session; without tokens, the values that clear the cookies.
 pub fn cookies(tokens: Option<&SessionTokens>, tls: bool) -> [String; 2] {
     let secure = if tls { "; Secure" } else { "" };
-    let line = |name: &str, secret: Option<&str>, path: &str, life: u64| {
-        let age = if secret.is_some() { life } else { 0 };
+    let line = |name: &str, secret: Option<&str>, path: &str, lifetime: u64| {
+        let age = if secret.is_some() { lifetime } else { 0 };
         let secret = secret.unwrap_or_default();
         format!("{name}={secret}; Path={path}; Max-Age={age}; HttpOnly; SameSite=Strict{secure}")
     };

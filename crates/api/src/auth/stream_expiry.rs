@@ -34,9 +34,9 @@ pub async fn ended(api: Arc<Api>, caller: Caller) -> Ended {
     tokio::select! {
         () = api.closing.cancelled() => Ended::Closing,
         () = expired(token) => Ended::Expired,
-        () = authz::changed(&api, &caller), if api.config.upwards.is_none() => Ended::Changed,
+        () = authz::changed(&api, &caller), if api.config.upstream.is_none() => Ended::Changed,
         // A worker has no tokens; the member that forwarded the request watches for revocation.
-        () = revoked(&api, token), if api.config.upwards.is_none() => Ended::Revoked,
+        () = revoked(&api, token), if api.config.upstream.is_none() => Ended::Revoked,
     }
 }
 
@@ -54,35 +54,37 @@ async fn expired(token: &TokenRef) {
 
 /// Returns when the token is deleted or its user is no longer allowed to sign in.
 async fn revoked(api: &Api, token: &TokenRef) {
-    let family = key::object::<Token>(None, &token.name);
+    let object_key = key::object::<Token>(None, &token.name);
     loop {
-        let at = api.store.snapshot();
-        let held = object::by_key::<Token>(&at, &family).ok().flatten();
-        let held = held.filter(|held| held.meta.uid == token.uid);
-        let Some(held) = held.filter(|held| is_valid(&at, entropy::now(), held)) else { return };
-        let user = held.spec.user.map(|user| key::object::<User>(None, user.name.as_str()));
+        let state = api.store.snapshot();
+        let stored = object::by_key::<Token>(&state, &object_key).ok().flatten();
+        let stored = stored.filter(|stored| stored.meta.uid == token.uid);
+        let Some(stored) = stored.filter(|stored| is_valid(&state, entropy::now(), stored)) else {
+            return;
+        };
+        let user = stored.spec.user.map(|user| key::object::<User>(None, user.name.as_str()));
         let user_changed = async {
             match user {
-                Some(user) => changed(api, &user, at.revision()).await,
+                Some(user) => changed(api, &user, state.revision()).await,
                 None => std::future::pending().await,
             }
         };
-        let going = tokio::select! {
-            going = changed(api, &family, at.revision()) => going,
-            going = user_changed => going,
+        let store_open = tokio::select! {
+            store_open = changed(api, &object_key, state.revision()) => store_open,
+            store_open = user_changed => store_open,
         };
-        if !going {
+        if !store_open {
             return;
         }
     }
 }
 
 /// Returns when an object may have changed; `false` if the store is closing.
-async fn changed(api: &Api, family: &str, from: Revision) -> bool {
-    let mut watch = api.store.watch(Selection::Prefix(family.to_owned()), from);
-    let about_it = |change: &Change| match change {
-        Change::Family { family: changed, .. } | Change::Gone { family: changed, .. } => {
-            changed.as_str() == family
+async fn changed(api: &Api, object_key: &str, from: Revision) -> bool {
+    let mut watch = api.store.watch(Selection::Prefix(object_key.to_owned()), from);
+    let affects_object = |change: &Change| match change {
+        Change::Updated { key: changed, .. } | Change::Removed { key: changed, .. } => {
+            changed.as_str() == object_key
         }
         Change::Entry { .. } => false,
     };
@@ -90,7 +92,7 @@ async fn changed(api: &Api, family: &str, from: Revision) -> bool {
         match watch.next().await {
             None => return false,
             Some(Err(_)) => return true,
-            Some(Ok(changes)) if changes.iter().any(about_it) => return true,
+            Some(Ok(changes)) if changes.iter().any(affects_object) => return true,
             Some(Ok(_)) => {}
         }
     }

@@ -30,7 +30,7 @@ impl Tickets {
     pub fn issue(&self, caller: &Caller, path: &str, now: Time) -> Result<(String, Time)> {
         let (ticket, expires) = (entropy::random_secret()?, now.plus(LIFETIME));
         let mut waiting = self.lock();
-        waiting.retain(|_, each| each.expires > now);
+        waiting.retain(|_, unused| unused.expires > now);
         if waiting.len() >= WAITING_MAX {
             return Err(Error::unavailable("too many unused tickets"));
         }
@@ -60,8 +60,8 @@ mod tests {
     #[test]
     fn a_ticket_opens_its_path_once_within_its_time() {
         let (tickets, caller, now) = (Tickets::default(), Caller::peer(0), Time(1_000_000));
-        let open = |ticket: &str, path: &str, at: Time| {
-            tickets.redeem(&format!("{path}?ticket={ticket}").parse().unwrap(), at).is_some()
+        let open = |ticket: &str, path: &str, time: Time| {
+            tickets.redeem(&format!("{path}?ticket={ticket}").parse().unwrap(), time).is_some()
         };
         let issue = || tickets.issue(&caller, "/a", now).unwrap().0;
         let ticket = issue();

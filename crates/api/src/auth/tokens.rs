@@ -15,7 +15,7 @@ use crate::resource::{Written, body, to_json};
 use crate::state::Api;
 
 /// Prefix that lets secret scanners recognize a leaked token.
-pub const MARK: &str = "novacron_";
+pub const PREFIX: &str = "novacron_";
 
 /// Creates an API token. Only this response contains its secret.
 pub async fn create(
@@ -32,9 +32,9 @@ pub async fn create(
     }
     draft.spec.user = draft.spec.user.or_else(|| caller.user.clone());
     if let Some(user) = &caller.user {
-        draft.meta.name = own_name(user.name.as_str(), &draft.meta.name)?;
+        draft.meta.name = qualified_name(user.name.as_str(), &draft.meta.name)?;
     }
-    let secret = format!("{MARK}{}", entropy::random_secret()?);
+    let secret = format!("{PREFIX}{}", entropy::random_secret()?);
     let hash = entropy::sha256_hex(&secret);
     let name = draft.meta.name.clone();
     let repeated = idempotency.is_some();
@@ -42,19 +42,19 @@ pub async fn create(
         Ok(token::issue(request, draft.clone(), &hash)?)
     })
     .await?;
-    let at = api.store.snapshot();
-    let ours = token::find(&at, entropy::now(), &hash);
-    if repeated && ours.is_none_or(|token| token.meta.uid != created.shown.meta.uid) {
+    let state = api.store.snapshot();
+    let stored = token::find(&state, entropy::now(), &hash);
+    if repeated && stored.is_none_or(|token| token.meta.uid != created.rendered.meta.uid) {
         let error = Error::conflict(
             "this idempotency key already created a token; its secret was shown once",
         );
         return Err(error.hint("revoke that token and create another").into());
     }
-    reveal(created, &secret)
+    add_secret(created, &secret)
 }
 
 /// Prefixes a token name with its user, so that name conflicts do not reveal other users' tokens.
-fn own_name(user: &str, name: &str) -> ApiResult<String> {
+fn qualified_name(user: &str, name: &str) -> ApiResult<String> {
     match name.split_once('.') {
         None => Ok(format!("{user}.{name}")),
         Some((owner, _)) if owner == user => Ok(name.to_owned()),
@@ -66,12 +66,12 @@ fn own_name(user: &str, name: &str) -> ApiResult<String> {
 }
 
 /// Adds the secret to the creation response.
-pub(super) fn reveal(mut created: Written, secret: &str) -> ApiResult<Written> {
-    let mut object = created.shown.value()?;
+pub(super) fn add_secret(mut created: Written, secret: &str) -> ApiResult<Written> {
+    let mut object = created.rendered.value()?;
     if let Some(fields) = object.as_object_mut() {
         fields.remove("status");
         fields.insert("secret".to_owned(), secret.into());
     }
-    created.shown.json = to_json(&object)?;
+    created.rendered.json = to_json(&object)?;
     Ok(created)
 }

@@ -44,23 +44,23 @@ pub fn set_up(
 pub fn read(
     keys: &Keyring,
     credentials: &Credentials,
-    shown: Option<&str>,
+    presented: Option<&str>,
     now: Time,
 ) -> Result<Option<PresentedFactor>> {
     let Some(factor) = &credentials.second_factor else {
         return Ok(Some(PresentedFactor::Nothing));
     };
-    let Some(shown) = shown.filter(|shown| !shown.trim().is_empty()) else {
+    let Some(presented) = presented.filter(|presented| !presented.trim().is_empty()) else {
         let message =
             "this account requires a second factor: enter the code from your authenticator app";
         let error = Error::new(Code::Unauthenticated, message).at(FIELD);
         return Err(error.hint("a recovery code also works"));
     };
     let totp = totp(&keys.open(&factor.secret)?)?;
-    if let Some(step) = totp.check(&digits(shown), seconds(now)) {
+    if let Some(step) = totp.check(&digits(presented), seconds(now)) {
         return Ok(Some(PresentedFactor::Step(step)));
     }
-    let hash = entropy::sha256_hex(shown.trim().to_lowercase());
+    let hash = entropy::sha256_hex(presented.trim().to_lowercase());
     Ok(factor.recovery.contains(&hash).then_some(PresentedFactor::Recovery(hash)))
 }
 
@@ -92,11 +92,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_counts_once_its_code_was_shown() {
+    fn second_factor_is_enabled_by_a_valid_code() {
         let (key, now) = (DataKey::new([7; 32]), Time(1_800_000_000_000));
         let offer = offer("ana").unwrap();
         assert!(offer.uri.contains(&offer.secret) && offer.qr.len() == offer.qr[0].len());
-        let code = |at: Time| totp(&offer.secret).unwrap().generate(seconds(at)).to_string();
+        let code = |time: Time| totp(&offer.secret).unwrap().generate(seconds(time)).to_string();
         let wrong = set_up(&key, &offer.secret, "000000x", now).err().unwrap();
         assert_eq!(wrong.field.as_deref(), Some("code"));
         let (factor, codes) = set_up(&key, &offer.secret, &code(now), now).unwrap();
@@ -105,16 +105,17 @@ mod tests {
         let stored = serde_json::to_string(&credentials).unwrap();
         assert!(!stored.contains(&offer.secret) && !stored.contains(&codes[0]));
 
-        let shown =
-            |text: &str, at: Time| read(&key.clone().into(), &credentials, Some(text), at).unwrap();
+        let presented = |text: &str, time: Time| {
+            read(&key.clone().into(), &credentials, Some(text), time).unwrap()
+        };
         let later = now.plus(novacron_model::Seconds(60));
         let spaced = format!(" {} {}", &code(later)[..3], &code(later)[3..]);
-        assert!(matches!(shown(&spaced, later), Some(PresentedFactor::Step(_))));
+        assert!(matches!(presented(&spaced, later), Some(PresentedFactor::Step(_))));
         assert!(matches!(
-            shown(&codes[3].to_uppercase(), later),
+            presented(&codes[3].to_uppercase(), later),
             Some(PresentedFactor::Recovery(_))
         ));
-        assert_eq!(shown(&code(now), now.plus(novacron_model::Seconds(600))), None);
+        assert_eq!(presented(&code(now), now.plus(novacron_model::Seconds(600))), None);
         let missing = read(&key.clone().into(), &credentials, None, now).unwrap_err();
         assert_eq!(missing.field.as_deref(), Some(FIELD));
         assert_eq!(
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_are_those_of_the_standard() {
+    fn codes_match_the_rfc_test_vector() {
         // RFC 6238, appendix B: the last six digits of SHA-1's at 59 s.
         let secret = totp_rs::Secret::from(b"12345678901234567890".to_vec()).to_base32();
         assert_eq!(totp(&secret).unwrap().generate(59).to_string(), "287082");

@@ -2,7 +2,7 @@
 
 use async_graphql::dynamic::{Field, FieldFuture, FieldValue, TypeRef};
 
-use super::inputs::{body, needed};
+use super::inputs::{body, required_argument};
 use super::mutation::Components;
 use super::{api, caller, failed};
 use crate::auth::account;
@@ -25,25 +25,25 @@ fn change_password(components: Components) -> Field {
     Field::new("changePassword", TypeRef::named_nn(TypeRef::BOOLEAN), move |ctx| {
         let components = components.clone();
         FieldFuture::new(async move {
-            let asked =
+            let input =
                 strict(body(&ctx, &components, "input", "ChangePassword")?).map_err(failed)?;
-            let done = account::change_password(api(&ctx)?, caller(&ctx)?, asked).await;
+            let done = account::change_password(api(&ctx)?, caller(&ctx)?, input).await;
             done.map_err(failed)?;
             Ok(Some(FieldValue::value(true)))
         })
     })
-    .argument(needed("input", "ChangePasswordInput"))
+    .argument(required_argument("input", "ChangePasswordInput"))
 }
 
 fn choose_second_factor(components: Components) -> Field {
     Field::new("chooseSecondFactor", TypeRef::named_nn("RecoveryCodes"), move |ctx| {
         let components = components.clone();
         FieldFuture::new(async move {
-            let asked = body(&ctx, &components, "input", "SecondFactorChoice")?;
-            let asked = strict(asked).map_err(failed)?;
-            let codes = account::choose_second_factor(api(&ctx)?, caller(&ctx)?, asked).await;
+            let input = body(&ctx, &components, "input", "SecondFactorChoice")?;
+            let input = strict(input).map_err(failed)?;
+            let codes = account::choose_second_factor(api(&ctx)?, caller(&ctx)?, input).await;
             Ok(Some(FieldValue::owned_any(serde_json::to_value(codes.map_err(failed)?)?)))
         })
     })
-    .argument(needed("input", "SecondFactorChoiceInput"))
+    .argument(required_argument("input", "SecondFactorChoiceInput"))
 }

@@ -6,7 +6,7 @@ use novacron_model::monitoring::chain::Head;
 use novacron_model::monitoring::history::{Filter, Stream};
 
 use super::inputs::{argument, text};
-use super::{answered, api, caller, failed, query};
+use super::{api, caller, failed, json_value, query};
 use crate::history;
 use crate::openapi::history::page;
 use crate::problem::ApiError;
@@ -65,9 +65,9 @@ fn verify(stream: Stream) -> Field {
             caller(&ctx)?;
             let head = text(&ctx, "head")?.map(|head| head.parse::<Head>()).transpose();
             let head = head.map_err(|error| failed(ApiError::malformed(error.at("head"))))?;
-            let seen = history::verify(api(&ctx)?, stream, head).await;
-            let seen = seen.map_err(|error| failed(error.into()))?;
-            Ok(Some(FieldValue::owned_any(serde_json::to_value(seen)?)))
+            let verification = history::verify(api(&ctx)?, stream, head).await;
+            let verification = verification.map_err(|error| failed(error.into()))?;
+            Ok(Some(FieldValue::owned_any(serde_json::to_value(verification)?)))
         })
     })
     .argument(argument("head", TypeRef::STRING))
@@ -84,7 +84,7 @@ fn usage() -> Field {
                 until: time(&ctx, "until")?,
                 by: by.map(|by| by.deserialize()).transpose()?.unwrap_or_default(),
             };
-            answered(usage::report(api(&ctx)?, &query).await)
+            json_value(usage::report(api(&ctx)?, &query).await)
         })
     });
     let texts = ["project", "since", "until"].map(|name| argument(name, TypeRef::STRING));

@@ -19,7 +19,7 @@ pub(super) fn argument(name: &str, kind: &str) -> InputValue {
     InputValue::new(name, TypeRef::named(kind))
 }
 
-pub(super) fn needed(name: &str, kind: &str) -> InputValue {
+pub(super) fn required_argument(name: &str, kind: &str) -> InputValue {
     InputValue::new(name, TypeRef::named_nn(kind))
 }
 
@@ -82,7 +82,7 @@ pub(super) fn body(
 fn renamed(components: &Map<String, Value>, shape: &Shape, value: Value) -> Value {
     match (shape, value) {
         (Shape::List(item), Value::Array(items)) => {
-            items.into_iter().map(|each| renamed(components, item, each)).collect()
+            items.into_iter().map(|element| renamed(components, item, element)).collect()
         }
         (Shape::Object(name), Value::Object(mut fields)) => {
             let known = components.get(name).and_then(|schema| schema["properties"].as_object());

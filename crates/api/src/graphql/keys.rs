@@ -2,20 +2,20 @@
 
 use async_graphql::dynamic::{Field, FieldFuture, TypeRef};
 
-use super::{answered, api, caller};
+use super::{api, caller, json_value};
 use crate::keys;
 
 pub(super) fn status() -> Field {
     Field::new("dataKey", TypeRef::named_nn("KeyStatus"), |ctx| {
         FieldFuture::new(async move {
             caller(&ctx)?;
-            answered(keys::status(api(&ctx)?))
+            json_value(keys::status(api(&ctx)?))
         })
     })
 }
 
 pub(super) fn rotate() -> Field {
     Field::new("rotateDataKey", TypeRef::named_nn("KeyStatus"), |ctx| {
-        FieldFuture::new(async move { answered(keys::rotate(api(&ctx)?, caller(&ctx)?).await) })
+        FieldFuture::new(async move { json_value(keys::rotate(api(&ctx)?, caller(&ctx)?).await) })
     })
 }

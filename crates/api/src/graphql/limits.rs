@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fragments_that_multiply_are_refused_before_they_are_walked() {
+    fn exponential_fragments_are_rejected_before_expansion() {
         use std::fmt::Write;
         let mut text = String::from("{...a0}");
         for level in 0..28 {

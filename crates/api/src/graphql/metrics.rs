@@ -6,7 +6,7 @@ use async_graphql::dynamic::{
 use novacron_model::{Kind, Scope, Time, Vm};
 use serde::Serialize;
 
-use super::inputs::{argument, needed, project_argument, project_of, text, texts};
+use super::inputs::{argument, project_argument, project_of, required_argument, text, texts};
 use super::{api, caller, failed};
 use crate::problem::ApiResult;
 use crate::resource::Target;
@@ -37,7 +37,7 @@ fn vm(field_name: &str) -> Field {
         })
     });
     in_project(field)
-        .argument(needed("name", TypeRef::STRING))
+        .argument(required_argument("name", TypeRef::STRING))
         .argument(argument("since", TypeRef::STRING))
 }
 
@@ -49,7 +49,7 @@ fn node(field_name: &str) -> Field {
             value(resource_metrics::of_node(api(&ctx)?, &name, since(&ctx)?).await)
         })
     })
-    .argument(needed("name", TypeRef::STRING))
+    .argument(required_argument("name", TypeRef::STRING))
     .argument(argument("since", TypeRef::STRING))
 }
 
@@ -85,6 +85,6 @@ fn since(ctx: &ResolverContext<'_>) -> async_graphql::Result<Option<Time>> {
     since.as_deref().map(resource_metrics::parse_since).transpose().map_err(failed)
 }
 
-fn value<T: Serialize>(answer: ApiResult<T>) -> async_graphql::Result<Option<FieldValue<'static>>> {
-    Ok(Some(FieldValue::owned_any(serde_json::to_value(answer.map_err(failed)?)?)))
+fn value<T: Serialize>(result: ApiResult<T>) -> async_graphql::Result<Option<FieldValue<'static>>> {
+    Ok(Some(FieldValue::owned_any(serde_json::to_value(result.map_err(failed)?)?)))
 }

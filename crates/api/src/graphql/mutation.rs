@@ -8,7 +8,9 @@ use novacron_control::DeleteOptions;
 use novacron_model::{Kind, Task, Vm};
 use serde_json::{Map, Value, json};
 
-use super::inputs::{argument, body, flag, needed, number, project_argument, project_of, text};
+use super::inputs::{
+    argument, body, flag, number, project_argument, project_of, required_argument, text,
+};
 use super::types::{LONG, Shape, Types, camel, input_name, plain};
 use super::{account, api, caller, failed, placement};
 use crate::openapi::schemas::{created_name, object_name, patch_name};
@@ -33,8 +35,8 @@ pub(super) fn root(types: &Types) -> Object {
         if row.allows.delete {
             root = root.field(delete(row));
         }
-        for each in row.verbs {
-            root = root.field(verb(row, each, components.clone()));
+        for kind_verb in row.verbs {
+            root = root.field(verb(row, kind_verb, components.clone()));
         }
     }
     let root = root.field(exec(components.clone())).field(ticket(components.clone()));
@@ -59,10 +61,10 @@ pub(super) fn created_types() -> Vec<Object> {
     let rows = route_table::rows().into_iter().filter(|row| row.allows.create);
     rows.map(|row| {
         let object = object_name(row.kind);
-        let made = created_name(row.kind);
+        let created_type = created_name(row.kind);
         Object::new(format!("Created{object}"))
             .description("`task` is the creation task, if creation is asynchronous")
-            .field(plain("object", Shape::Object(made), true))
+            .field(plain("object", Shape::Object(created_type), true))
             .field(plain("task", Shape::Object(object_name(Task::KIND)), false))
     })
     .collect()
@@ -70,10 +72,10 @@ pub(super) fn created_types() -> Vec<Object> {
 
 fn create(row: Row, components: Components) -> Field {
     let object = object_name(row.kind);
-    let answer = format!("Created{object}");
+    let result_type = format!("Created{object}");
     let draft = format!("{object}Draft");
     let input = input_name(&draft);
-    let field = Field::new(format!("create{object}"), TypeRef::named_nn(answer), move |ctx| {
+    let field = Field::new(format!("create{object}"), TypeRef::named_nn(result_type), move |ctx| {
         let (components, draft) = (components.clone(), draft.clone());
         FieldFuture::new(async move {
             let (api, caller) = (api(&ctx)?, caller(&ctx)?);
@@ -88,12 +90,12 @@ fn create(row: Row, components: Components) -> Field {
             let task = created.task.map(|task| objects::task(api, project, &task.to_string()));
             let task = task.and_then(Result::ok).map(|task| task.value()).transpose();
             let task = task.map_err(failed)?;
-            let object = created.shown.value().map_err(failed)?;
+            let object = created.rendered.value().map_err(failed)?;
             Ok(Some(FieldValue::owned_any(json!({ "object": object, "task": task }))))
         })
     });
     let field = field
-        .argument(needed("input", &input))
+        .argument(required_argument("input", &input))
         .argument(argument("idempotencyKey", TypeRef::STRING));
     project_argument(row.scope).into_iter().fold(field, Field::argument)
 }
@@ -111,11 +113,13 @@ fn patch(row: Row, components: Components) -> Field {
             let if_match = if_match(&ctx)?;
             let (api, caller) = (api(&ctx)?, caller(&ctx)?);
             let patched = row.patch(api, caller, named.target(), &patch, &if_match).await;
-            let shown = patched.map(|patched| patched.shown);
-            super::shown(&shown.map_err(failed)?)
+            let rendered = patched.map(|patched| patched.rendered);
+            super::object_value(&rendered.map_err(failed)?)
         })
     });
-    on_object(row, field).argument(needed("patch", &input)).argument(argument("ifMatch", LONG))
+    on_object(row, field)
+        .argument(required_argument("patch", &input))
+        .argument(argument("ifMatch", LONG))
 }
 
 fn delete(row: Row) -> Field {
@@ -132,8 +136,9 @@ fn delete(row: Row) -> Field {
                 Deleted::Gone => Ok(None),
                 Deleted::Task(task) => {
                     let project = named.project.as_deref();
-                    let shown = objects::task(api, project, &task.to_string()).map_err(failed)?;
-                    super::shown(&shown)
+                    let rendered =
+                        objects::task(api, project, &task.to_string()).map_err(failed)?;
+                    super::object_value(&rendered)
                 }
             }
         })
@@ -146,13 +151,13 @@ fn delete(row: Row) -> Field {
 
 fn verb(row: Row, verb: &'static Verb, components: Components) -> Field {
     let object = object_name(row.kind);
-    let answer = match verb.answer {
+    let result_type = match verb.answer {
         VerbResponse::Task => object_name(Task::KIND),
         VerbResponse::Object => object.clone(),
         VerbResponse::Link => "SignInLink".to_owned(),
     };
     let name = camel(&format!("{}{object}", verb.name));
-    let field = Field::new(name, TypeRef::named_nn(answer), move |ctx| {
+    let field = Field::new(name, TypeRef::named_nn(result_type), move |ctx| {
         let components = components.clone();
         FieldFuture::new(async move {
             let named = Named::read(&ctx, &row)?;
@@ -161,14 +166,16 @@ fn verb(row: Row, verb: &'static Verb, components: Components) -> Field {
                 None => Value::Object(Map::new()),
             };
             let (api, caller) = (api(&ctx)?, caller(&ctx)?);
-            let shown = verbs::perform(api, caller, &row, verb, named.target(), body).await;
-            super::shown(&shown.map_err(failed)?)
+            let rendered = verbs::perform(api, caller, &row, verb, named.target(), body).await;
+            super::object_value(&rendered.map_err(failed)?)
         })
     });
     let field = on_object(row, field);
     match verb.body {
         None => field,
-        Some(body) if body.required => field.argument(needed("input", &input_name(&(body.name)()))),
+        Some(body) if body.required => {
+            field.argument(required_argument("input", &input_name(&(body.name)())))
+        }
         Some(body) => field.argument(argument("input", &input_name(&(body.name)()))),
     }
 }
@@ -186,7 +193,7 @@ fn exec(components: Components) -> Field {
             Ok(Some(FieldValue::owned_any(serde_json::to_value(result)?)))
         })
     });
-    on_object(row, field).argument(needed("input", "ExecRequestInput"))
+    on_object(row, field).argument(required_argument("input", "ExecRequestInput"))
 }
 
 fn ticket(components: Components) -> Field {
@@ -196,11 +203,11 @@ fn ticket(components: Components) -> Field {
         FieldFuture::new(async move {
             let (api, named) = (api(&ctx)?, Named::read(&ctx, &row)?);
             let body = body(&ctx, &components, "input", "TicketRequest")?;
-            let ticket = consoles::make_ticket(api, caller(&ctx)?, named.target(), body);
+            let ticket = consoles::create_ticket(api, caller(&ctx)?, named.target(), body);
             Ok(Some(FieldValue::owned_any(serde_json::to_value(ticket.map_err(failed)?)?)))
         })
     });
-    on_object(row, field).argument(needed("input", "TicketRequestInput"))
+    on_object(row, field).argument(required_argument("input", "TicketRequestInput"))
 }
 
 fn sign_in_link() -> Field {
@@ -230,7 +237,7 @@ impl Named {
 }
 
 fn on_object(row: Row, field: Field) -> Field {
-    let field = field.argument(needed("name", TypeRef::STRING));
+    let field = field.argument(required_argument("name", TypeRef::STRING));
     project_argument(row.scope).into_iter().fold(field, Field::argument)
 }
 

@@ -1,11 +1,11 @@
 //! Placement and balancing queries.
 
 use async_graphql::dynamic::{Field, FieldFuture, FieldValue, TypeRef};
-use novacron_model::compute::placement::Rehearsal;
+use novacron_model::compute::placement::PlacementDryRun;
 use novacron_model::request::BalanceRequest;
 use novacron_model::{Kind, Scope, Vm};
 
-use super::inputs::{argument, needed, number, project_argument, project_of, text};
+use super::inputs::{argument, number, project_argument, project_of, required_argument, text};
 use super::{api, caller, failed};
 use crate::problem::ApiResult;
 use crate::resource::Target;
@@ -39,7 +39,7 @@ pub(super) fn apply_balance() -> Field {
             let gain = number(&ctx, "gain")?.map(|gain| u32::try_from(gain).unwrap_or(u32::MAX));
             let body = BalanceRequest { gain };
             let task = placement::rebalance(api(&ctx)?, caller(&ctx)?, &body).await;
-            super::shown(&task.map_err(failed)?)
+            super::object_value(&task.map_err(failed)?)
         })
     })
     .argument(argument("gain", TypeRef::INT))
@@ -56,18 +56,18 @@ fn explain() -> Field {
             Ok(Some(FieldValue::owned_any(serde_json::to_value(explanation)?)))
         })
     });
-    let field = field.argument(needed("name", TypeRef::STRING));
+    let field = field.argument(required_argument("name", TypeRef::STRING));
     project_argument(Scope::Project).into_iter().fold(field, Field::argument)
 }
 
-fn what_if(name: &str, rehearse: fn(&Api, &str) -> ApiResult<Rehearsal>) -> Field {
+fn what_if(name: &str, dry_run: fn(&Api, &str) -> ApiResult<PlacementDryRun>) -> Field {
     Field::new(name, TypeRef::named_nn("Rehearsal"), move |ctx| {
         FieldFuture::new(async move {
             caller(&ctx)?;
             let name = text(&ctx, "name")?.unwrap_or_default();
-            let rehearsal = rehearse(api(&ctx)?, &name).map_err(failed)?;
-            Ok(Some(FieldValue::owned_any(serde_json::to_value(rehearsal)?)))
+            let result = dry_run(api(&ctx)?, &name).map_err(failed)?;
+            Ok(Some(FieldValue::owned_any(serde_json::to_value(result)?)))
         })
     })
-    .argument(needed("name", TypeRef::STRING))
+    .argument(required_argument("name", TypeRef::STRING))
 }

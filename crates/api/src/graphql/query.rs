@@ -6,7 +6,9 @@ use async_graphql::dynamic::{Field, FieldFuture, FieldValue, Object, ResolverCon
 use novacron_model::{Image, Kind, Node, Vm, Volume};
 use serde_json::Value;
 
-use super::inputs::{argument, needed, number, project_argument, project_of, text, texts};
+use super::inputs::{
+    argument, number, project_argument, project_of, required_argument, text, texts,
+};
 use super::types::{Types, camel};
 use super::{account, api, caller, failed, history, metrics, placement};
 use crate::auth::sessions;
@@ -18,13 +20,13 @@ use crate::route_table::{self, Row};
 pub(super) fn root(_types: &Types) -> Object {
     let mut root = Object::new("Query");
     for row in route_table::rows() {
-        root = root.field(one(row)).field(many(row));
+        root = root.field(get_field(row)).field(list_field(row));
         if row.allows.delete {
             root = root.field(delete_preview(row));
         }
     }
-    let further = metrics::fields().into_iter().chain(placement::fields()).chain(history::fields());
-    let root = further.fold(root, Object::field);
+    let extra = metrics::fields().into_iter().chain(placement::fields()).chain(history::fields());
+    let root = extra.fold(root, Object::field);
     root.field(event_list())
         .field(cluster_field())
         .field(super::keys::status())
@@ -34,17 +36,17 @@ pub(super) fn root(_types: &Types) -> Object {
         .field(account::offer())
 }
 
-fn one(row: Row) -> Field {
+fn get_field(row: Row) -> Field {
     let field = Field::new(camel(row.kind), TypeRef::named_nn(object_name(row.kind)), move |ctx| {
         FieldFuture::new(async move {
             let (api, caller) = (api(&ctx)?, caller(&ctx)?);
             let project = project_of(&ctx, &row)?;
             let name = text(&ctx, "name")?.unwrap_or_default();
             let target = Target { project: project.as_deref(), name: &name };
-            super::shown(&resource::read(api, caller, &row, target).map_err(failed)?)
+            super::object_value(&resource::read(api, caller, &row, target).map_err(failed)?)
         })
     });
-    let field = field.argument(needed("name", TypeRef::STRING));
+    let field = field.argument(required_argument("name", TypeRef::STRING));
     project_argument(row.scope).into_iter().fold(field, Field::argument)
 }
 
@@ -61,11 +63,11 @@ fn delete_preview(row: Row) -> Field {
             Ok(Some(FieldValue::owned_any(serde_json::to_value(preview)?)))
         })
     });
-    let field = field.argument(needed("name", TypeRef::STRING));
+    let field = field.argument(required_argument("name", TypeRef::STRING));
     project_argument(row.scope).into_iter().fold(field, Field::argument)
 }
 
-fn many(row: Row) -> Field {
+fn list_field(row: Row) -> Field {
     let page = format!("{}Page", object_name(row.kind));
     let field = Field::new(camel(row.plural), TypeRef::named_nn(page), move |ctx| {
         FieldFuture::new(async move {

@@ -55,16 +55,16 @@ fn changes(row: Row) -> SubscriptionField {
         SubscriptionFieldFuture::new(async move {
             let labels = texts(&ctx, "label")?;
             let labels = labels.iter().map(|label| list::parse_label(label));
-            let wanted = FeedSpec {
+            let spec = FeedSpec {
                 rows: vec![row],
                 project: project_of(&ctx, &row)?,
                 labels: labels.collect::<Result<_, _>>().map_err(failed)?,
                 from: number(&ctx, "from")?,
                 ..FeedSpec::default()
             };
-            Ok(told(&ctx, wanted)
+            Ok(open_feed(&ctx, spec)
                 .await?
-                .filter_map(|told| async { change_value(told).map(field_value) }))
+                .filter_map(|item| async { change_value(item).map(field_value) }))
         })
     });
     let labels = InputValue::new("label", TypeRef::named_nn_list(TypeRef::STRING));
@@ -78,9 +78,9 @@ fn events() -> SubscriptionField {
             let now = api(&ctx)?.store.snapshot().revision();
             let from = Some(number(&ctx, "from")?.unwrap_or(now));
             let events = Some(event_filter(&ctx)?);
-            let wanted = FeedSpec { from, events, ..FeedSpec::default() };
-            Ok(told(&ctx, wanted).await?.filter_map(|told| async {
-                match told.notice {
+            let spec = FeedSpec { from, events, ..FeedSpec::default() };
+            Ok(open_feed(&ctx, spec).await?.filter_map(|item| async {
+                match item.notice {
                     Notice::Event(event) => Some(field_value(event)),
                     Notice::Reset => Some(Err(async_graphql::Error::new(
                         "events since `from` are no longer available: read the list again",
@@ -101,9 +101,9 @@ fn progress() -> SubscriptionField {
     let field = SubscriptionField::new("progress", TypeRef::named_nn("TaskProgress"), move |ctx| {
         SubscriptionFieldFuture::new(async move {
             let project = project_of(&ctx, &row)?;
-            let wanted = FeedSpec { rows: vec![row], project, live: true, ..FeedSpec::default() };
-            Ok(told(&ctx, wanted).await?.filter_map(|told| async {
-                match told.notice {
+            let spec = FeedSpec { rows: vec![row], project, live: true, ..FeedSpec::default() };
+            Ok(open_feed(&ctx, spec).await?.filter_map(|item| async {
+                match item.notice {
                     Notice::Live { task, live } => {
                         Some(field_value(json!({ "task": task, "live": live })))
                     }
@@ -115,20 +115,20 @@ fn progress() -> SubscriptionField {
     project_argument(Scope::Project).into_iter().fold(field, SubscriptionField::argument)
 }
 
-async fn told(
+async fn open_feed(
     ctx: &ResolverContext<'_>,
-    wanted: FeedSpec,
+    spec: FeedSpec,
 ) -> async_graphql::Result<impl Stream<Item = FeedItem> + use<>> {
-    let feed = Feed::open(api(ctx)?, caller(ctx)?, wanted).await.map_err(failed)?;
+    let feed = Feed::open(api(ctx)?, caller(ctx)?, spec).await.map_err(failed)?;
     Ok(futures::stream::unfold(feed, |mut feed| async {
-        let told = feed.next().await?;
-        Some((told, feed))
+        let item = feed.next().await?;
+        Some((item, feed))
     }))
 }
 
-fn change_value(told: FeedItem) -> Option<Value> {
-    let revision = told.id;
-    match told.notice {
+fn change_value(item: FeedItem) -> Option<Value> {
+    let revision = item.id;
+    match item.notice {
         Notice::Object { object, .. } => {
             let (name, uid) = (&object.meta.name, object.meta.uid);
             let object = object.value().ok()?;

@@ -20,7 +20,7 @@ pub(super) const JSON: &str = "JSON";
 pub(super) struct Types {
     pub components: Map<String, Value>,
     /// Components that clients send.
-    inward: BTreeSet<String>,
+    input_types: BTreeSet<String>,
 }
 
 /// The GraphQL type of a schema.
@@ -38,8 +38,8 @@ impl Types {
     pub fn new() -> Self {
         let rows = route_table::rows();
         let components = schemas::components(&rows);
-        let inward = schemas::reachable_from_requests(&components, &rows);
-        Self { components, inward }
+        let input_types = schemas::reachable_from_requests(&components, &rows);
+        Self { components, input_types }
     }
 
     /// Adds all types to a schema.
@@ -50,7 +50,7 @@ impl Types {
                 Shape::Enum(_) => builder = builder.register(enumeration(name, schema)),
                 Shape::Object(_) => {
                     builder = builder.register(self.output(name, schema));
-                    if self.inward.contains(name) {
+                    if self.input_types.contains(name) {
                         builder = builder.register(self.input(name, schema));
                     }
                 }
@@ -170,8 +170,9 @@ impl Shape {
             (_, Value::Null) => None,
             (Self::Object(_), value) => Some(FieldValue::borrowed_any(value)),
             (Self::List(item) | Self::Sparse(item), Value::Array(items)) => {
-                let each = items.iter().map(|each| item.borrowed(each).unwrap_or(FieldValue::NULL));
-                Some(FieldValue::list(each))
+                let elements =
+                    items.iter().map(|element| item.borrowed(element).unwrap_or(FieldValue::NULL));
+                Some(FieldValue::list(elements))
             }
             (_, value) => Some(FieldValue::value(graph(value))),
         }
@@ -179,15 +180,15 @@ impl Shape {
 }
 
 fn enumeration(name: &str, schema: &Value) -> Enum {
-    let words = schema["enum"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    Enum::new(name).items(words.map(str::to_owned))
+    let values = schema["enum"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    Enum::new(name).items(values.map(str::to_owned))
 }
 
 /// Name, schema, whether it is required.
 fn properties(schema: &Value) -> impl Iterator<Item = (&str, &Value, bool)> {
     let required = |name: &str| {
         let names = schema["required"].as_array().into_iter().flatten();
-        names.filter_map(Value::as_str).any(|each| each == name)
+        names.filter_map(Value::as_str).any(|item| item == name)
     };
     let fields = schema["properties"].as_object().into_iter().flatten();
     fields.map(move |(name, property)| (name.as_str(), property, required(name)))

@@ -69,8 +69,8 @@ pub async fn render(api: &Api) -> String {
     let mut text = String::new();
     write_all(&mut text, "novacron_node_", &nodes(api).await);
     let mut vms = vms(api).await;
-    let shown = vms.len().min(api.config.metrics_vms);
-    let left_out = vms.split_off(shown).len();
+    let included = vms.len().min(api.config.metrics_vms);
+    let left_out = vms.split_off(included).len();
     write_all(&mut text, "novacron_vm_", &vms);
     let name = "novacron_vms_left_out";
     head(&mut text, name, "gauge", "Running VMs omitted by the metrics_vms limit.");

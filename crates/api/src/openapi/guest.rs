@@ -1,4 +1,4 @@
-//! What leads into a guest or a node: exec, files, logs, consoles, uploads, exports.
+//! Guest and node access: exec, files, logs, consoles, uploads and exports.
 
 use serde_json::{Map, Value, json};
 
@@ -16,9 +16,13 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
     tickets().at(paths, "post", &format!("{VM}/tickets"));
     let replay = json!({ "type": "integer", "minimum": 0, "maximum": 1_048_576 });
     socket("serial", "Opens the serial console.")
-        .query("replay", &replay, "How many bytes of earlier output come first; 65536 unless said.")
+        .query("replay", &replay, "Bytes of earlier output to send first. Default: 65536.")
         .at(paths, "get", &format!("{VM}/serial"));
-    socket("screen", "Opens the screen (RFB).").at(paths, "get", &format!("{VM}/screen"));
+    socket("screen", "Opens the graphical console (RFB).").at(
+        paths,
+        "get",
+        &format!("{VM}/screen"),
+    );
     export_volume().at(paths, "get", "/v1/projects/{project}/volumes/{name}/export");
     export_vm().at(paths, "get", &format!("{VM}/export"));
     upload().at(paths, "put", CONTENT);
@@ -32,7 +36,7 @@ fn guest(id: &str, summary: &str) -> Operation {
 fn exec() -> Operation {
     guest("exec_vm", "Runs a program in the guest, through its guest agent.")
         .json_body(true, "ExecRequest")
-        .json_answer(200, "The program has ended.", "ExecResult")
+        .json_response(200, "The program has exited.", "ExecResult")
 }
 
 fn path_parameter(operation: Operation) -> Operation {
@@ -50,7 +54,7 @@ const MODE_HEADER: [(&str, &str); 1] = [(
 
 fn pull() -> Operation {
     let content = [("application/octet-stream", Value::Null)];
-    path_parameter(guest("pull_file", "Reads a file from the guest.")).answer_with(
+    path_parameter(guest("pull_file", "Reads a file from the guest.")).response_with(
         200,
         "The file.",
         &content,
@@ -64,65 +68,64 @@ fn push() -> Operation {
     path_parameter(guest("push_file", "Creates or replaces a file in the guest."))
         .header(MODE_HEADER[0].0, &json!({ "type": "string", "pattern": "^0?[0-7]{3}$" }), mode)
         .body(false, &[("application/octet-stream", Value::Null)])
-        .answer_with(204, "The file was written.", &[], &MODE_HEADER)
+        .response_with(204, "The file was written.", &[], &MODE_HEADER)
 }
 
 fn vm_logs() -> Operation {
     let source = json!({ "type": "string", "enum": ["serial", "qemu", "agent"] });
-    let operation =
-        guest("vm_logs", "Shows what the serial line, the hypervisor or the node's agent said.");
-    log(operation.query("source", &source, "Which log; the serial line's unless said."))
+    let operation = guest("vm_logs", "Shows the VM's serial, hypervisor or node agent log.");
+    log(operation.query("source", &source, "The log to read. Default: `serial`."))
 }
 
 fn node_logs() -> Operation {
-    let summary = "Shows what a node's daemon has logged since its start.";
+    let summary = "Shows the log of a node's daemon since it started.";
     log(Operation::new("nodes", "node_logs", summary).describe(NODE_LOG).problems(&[404, 503]))
 }
 
-const NODE_LOG: &str = "The daemon's own log, as its settings filter it: the newest 10000 lines or \
-    4 MiB. Where one process simulates several nodes, each shows the lines of its own agent and those \
-    that belong to no single node.";
+const NODE_LOG: &str = "The daemon's log, filtered by its log settings: the newest 10000 lines or \
+    4 MiB. If one process simulates several nodes, each node shows the lines of its own agent and \
+    those that belong to no node.";
 
 fn log(operation: Operation) -> Operation {
     operation
         .query(
             "tail",
             &json!({ "type": "integer", "minimum": 0, "maximum": 67_108_864 }),
-            "How many of the newest bytes; 65536 unless said.",
+            "Number of bytes from the end of the log. Default: 65536.",
         )
-        .query("follow", &json!({ "type": "boolean" }), "Go on with what comes.")
-        .answer(200, "The log.", &[("text/plain", json!({ "type": "string" }))])
+        .query("follow", &json!({ "type": "boolean" }), "Keep streaming new output.")
+        .response(200, "The log.", &[("text/plain", json!({ "type": "string" }))])
 }
 
 fn tickets() -> Operation {
-    guest("create_ticket", "Makes a ticket that opens one WebSocket within 30 seconds.")
+    guest("create_ticket", "Creates a ticket that opens one WebSocket within 30 seconds.")
         .json_body(true, "TicketRequest")
-        .json_answer(201, "The ticket.", "Ticket")
+        .json_response(201, "The ticket.", "Ticket")
 }
 
 fn socket(stream: &str, summary: &str) -> Operation {
     guest(&format!("open_{stream}"), summary)
-        .describe("A WebSocket with binary frames. A ticket stands in for other credentials.")
+        .describe("A WebSocket with binary frames. A ticket replaces other credentials.")
         .query("ticket", &json!({ "type": "string" }), "From `tickets`.")
-        .answer(101, "The WebSocket is open.", &[])
+        .response(101, "The WebSocket is open.", &[])
         .problems(&[426])
 }
 
 fn export_volume() -> Operation {
     let format = json!({ "type": "string", "enum": ["qcow2", "raw"] });
-    Operation::new("volumes", "export_volume", "Sends what a volume holds, as one disk file.")
+    Operation::new("volumes", "export_volume", "Exports a volume as one disk file.")
         .describe(EXPORT)
-        .query("format", &format, "Of the file; qcow2 unless said.")
+        .query("format", &format, "The file format. Default: `qcow2`.")
         .query("snapshot", &snapshot_name(), SNAPSHOT)
-        .answer(200, "The file.", &[("application/octet-stream", Value::Null)])
+        .response(200, "The file.", &[("application/octet-stream", Value::Null)])
         .problems(&[404, 409, 422, 503, 507])
 }
 
 fn export_vm() -> Operation {
-    guest("export_vm", "Sends a whole VM as one file that can be imported as an image.")
+    guest("export_vm", "Exports a VM as one file that can be imported as an image.")
         .describe(EXPORT_VM)
         .query("snapshot", &snapshot_name(), SNAPSHOT)
-        .answer(200, "A tar archive.", &[("application/octet-stream", Value::Null)])
+        .response(200, "A tar archive.", &[("application/octet-stream", Value::Null)])
         .problems(&[503, 507])
 }
 
@@ -131,44 +134,44 @@ fn snapshot_name() -> Value {
     json!({ "type": "string", "pattern": format!("^{LABEL}(\\.{LABEL})?$") })
 }
 
-const EXPORT_VM: &str = "A tar archive of what the VM is like and all its disks, without passwords, \
-    media in drives, UEFI variables and the TPM's state. Sent as the content of an image it becomes \
-    one of kind `bundle` with a `machine`, from which VMs are made. It is put together on the node \
-    first, which takes the room of a copy of the disks until the client has it. The VM must be \
-    stopped, or a snapshot named.";
-const EXPORT: &str = "The file names no other and is as long as `Content-Length` says. It is put \
-    together on the node first, which takes the room of a copy until the client has it. The VM must \
-    be stopped, or a snapshot named.";
-const SNAPSHOT: &str = "A snapshot of the VM (`SNAPSHOT` or `VM.SNAPSHOT`) that is read in place of \
-    what the disks hold now.";
+const EXPORT_VM: &str = "A tar archive of the VM's definition and all its disks, without \
+    passwords, CD-ROM media, UEFI variables and TPM state. Uploaded as an image, it becomes a \
+    `bundle` with a `machine`, from which VMs can be created. The node builds the archive first, \
+    which needs space for a copy of the disks until the download ends. The VM must be stopped \
+    unless a snapshot is given.";
+const EXPORT: &str = "The file has no backing file, and `Content-Length` gives its size. The node \
+    builds it first, which needs space for a copy until the download ends. The VM must be stopped \
+    unless a snapshot is given.";
+const SNAPSHOT: &str = "A snapshot of the VM (`SNAPSHOT` or `VM.SNAPSHOT`) to export instead of \
+    the current disk content.";
 
 fn upload() -> Operation {
     let bytes = json!({ "type": "integer", "minimum": 0, "maximum": i64::MAX });
     let from = json!({ "type": "string", "enum": ["descriptor"] });
-    Operation::new("images", "upload_image", "Sends the content of an image.")
+    Operation::new("images", "upload_image", "Uploads the content of an image.")
         .describe(UPLOAD)
-        .header("Upload-Offset", &bytes, "Where this part begins: what has arrived so far.")
-        .header("Upload-Length", &bytes, "Bytes of the whole; needed beside `Upload-Offset`.")
-        .header("Upload-From", &from, "An open file came with the request, on the unix socket.")
+        .header("Upload-Offset", &bytes, "Offset of this part: the bytes received so far.")
+        .header("Upload-Length", &bytes, "Total size in bytes; required with `Upload-Offset`.")
+        .header("Upload-From", &from, "A file descriptor is passed over the unix socket.")
         .body(false, &[("application/octet-stream", Value::Null)])
-        .json_answer(200, "The part has arrived; more is to come.", "Uploaded")
-        .json_answer(202, "All bytes have arrived; the task follows the import.", "Task")
+        .json_response(200, "The part was received; more are expected.", "Uploaded")
+        .json_response(202, "The upload is complete; the task tracks the import.", "Task")
         .problems(&[404, 409, 422, 501, 504, 507])
 }
 
-const UPLOAD: &str = "Without `Upload-Offset` the body is the whole image, and nothing stays of one \
-    that is cut. With it the body is the rest of the image, or a part of it: what has arrived \
-    stays for a day when the connection breaks or the server restarts. `GET` tells how much that \
-    is, and the next part begins there. A part that begins at 0 begins anew. With `Upload-From` there is \
-    no body: on the unix socket a client hands over a file that it has opened (`SCM_RIGHTS`, beside \
-    the first bytes of the request), the node reads it, and the answer comes when the import has \
-    ended. The checksum then may follow after the image is ready, unless `spec.sha256` demands one.";
+const UPLOAD: &str = "Without `Upload-Offset` the body is the whole image, and an interrupted \
+    upload is discarded. With it the upload is resumable: received data is kept for a day if the \
+    connection breaks or the server restarts. `GET` returns the offset of the next part. A part \
+    at offset 0 restarts the upload. With `Upload-From` there is no body: the client passes a \
+    file descriptor over the unix socket (`SCM_RIGHTS`, with the first bytes of the request), the \
+    node reads the file, and the response is sent when the import has ended. The checksum may \
+    then be set after the image is ready, unless `spec.sha256` is given.";
 
 fn uploaded() -> Operation {
-    Operation::new("images", "get_upload", "Tells how much of an image's content has arrived.")
-        .answer_with(
+    Operation::new("images", "get_upload", "Shows the progress of an image upload.")
+        .response_with(
             200,
-            "How far it is.",
+            "The upload's progress.",
             &[("application/json", schema_ref("Uploaded"))],
             &[("Upload-Offset", "The same number as `offset`.")],
         )

@@ -57,7 +57,7 @@ fn list(stream: Stream, id: &str) -> Operation {
         .query("since", &time, "Only entries at or after this time.")
         .query("until", &time, "Only entries before this time.")
         .consistent()
-        .json_answer(200, "One page.", page(stream))
+        .json_response(200, "One page.", page(stream))
         .problems(&[404, 406, 422])
 }
 
@@ -73,7 +73,7 @@ fn verify(stream: Stream) -> Operation {
     )
     .query("head", &head, "A recorded checkpoint, `SEQUENCE:HASH`, that must be in the chain.")
     .consistent()
-    .json_answer(200, "The verification result.", "Verification")
+    .json_response(200, "The verification result.", "Verification")
     .problems(&[406])
 }
 
@@ -97,7 +97,7 @@ fn export(stream: Stream) -> Operation {
         &json!({ "type": "integer", "minimum": 1, "maximum": i64::MAX }),
         "Maximum number of entries. Unlimited by default.",
     )
-    .answer(200, "The lines.", &[("application/x-ndjson", json!({ "type": "string" }))])
+    .response(200, "The lines.", &[("application/x-ndjson", json!({ "type": "string" }))])
 }
 
 fn usage(id: &str) -> Operation {
@@ -111,6 +111,6 @@ fn usage(id: &str) -> Operation {
         .query("until", &time, "End (exclusive), rounded down to the hour. Default: now.")
         .query("by", &schema_ref("UsagePeriod"), "The period of each row. Default: `month`.")
         .query("format", &json!({ "type": "string", "enum": ["json", "csv"] }), "Default: `json`.")
-        .answer(200, "The report.", &content)
+        .response(200, "The report.", &content)
         .problems(&[404, 406, 422])
 }

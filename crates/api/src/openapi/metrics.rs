@@ -29,11 +29,11 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
 }
 
 fn vm(tag: &str, id: &str) -> Operation {
-    hour(tag, id, "Gets a VM's metrics for the last hour.")
+    series(tag, id, "Gets a VM's metrics for the last hour.")
 }
 
 fn node(tag: &str, id: &str) -> Operation {
-    hour(tag, id, "Gets a node's metrics for the last hour.")
+    series(tag, id, "Gets a node's metrics for the last hour.")
 }
 
 fn vms(tag: &str, id: &str) -> Operation {
@@ -47,7 +47,7 @@ fn nodes(tag: &str, id: &str) -> Operation {
     list(tag, id, "Gets the current metrics of nodes, with a 15-minute trend.")
 }
 
-fn hour(tag: &str, id: &str, summary: &str) -> Operation {
+fn series(tag: &str, id: &str, summary: &str) -> Operation {
     Operation::new(tag, id, summary)
         .describe(MEASURED)
         .query(
@@ -55,14 +55,14 @@ fn hour(tag: &str, id: &str, summary: &str) -> Operation {
             &json!({ "type": "string", "format": "date-time" }),
             "Only points from this time on, including the step that contains it.",
         )
-        .json_answer(200, "The metrics.", "Figures")
+        .json_response(200, "The metrics.", "Figures")
         .problems(&[404, 406, 422])
 }
 
 fn list(tag: &str, id: &str, summary: &str) -> Operation {
     Operation::new(tag, id, summary)
         .describe(MEASURED)
-        .json_answer(200, "The metrics.", "FigureList")
+        .json_response(200, "The metrics.", "FigureList")
         .problems(&[406])
 }
 

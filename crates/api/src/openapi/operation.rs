@@ -26,11 +26,11 @@ const PROBLEMS: [(u16, &str, &str); 16] = [
 const ALWAYS: [u16; 5] = [400, 401, 403, 429, 503];
 
 pub(super) fn problem_responses() -> Value {
-    let each = PROBLEMS.map(|(_, name, description)| {
+    let items = PROBLEMS.map(|(_, name, description)| {
         let content = json!({ "application/problem+json": { "schema": schema_ref("Problem") } });
         (name.to_owned(), json!({ "description": description, "content": content }))
     });
-    Value::Object(Map::from_iter(each))
+    Value::Object(Map::from_iter(items))
 }
 
 pub(super) fn schema_ref(name: &str) -> Value {
@@ -51,8 +51,8 @@ impl Operation {
 
     pub fn open(mut self) -> Self {
         self.0.insert("security".to_owned(), json!([]));
-        if let Some(answers) = self.0["responses"].as_object_mut() {
-            answers.remove("401");
+        if let Some(responses) = self.0["responses"].as_object_mut() {
+            responses.remove("401");
         }
         self
     }
@@ -99,27 +99,27 @@ impl Operation {
         self.body(required, &[("application/json", schema_ref(schema))])
     }
 
-    pub fn answer(self, status: u16, description: &str, content: &[(&str, Value)]) -> Self {
-        self.answer_with(status, description, content, &[])
+    pub fn response(self, status: u16, description: &str, content: &[(&str, Value)]) -> Self {
+        self.response_with(status, description, content, &[])
     }
 
-    pub fn answer_with(
+    pub fn response_with(
         mut self,
         status: u16,
         description: &str,
         content: &[(&str, Value)],
         headers: &[(&str, &str)],
     ) -> Self {
-        let mut answer = json!({ "description": description });
+        let mut response = json!({ "description": description });
         if !content.is_empty() {
-            answer["content"] = content_map(content);
+            response["content"] = content_map(content);
         }
         for (name, meaning) in headers {
-            answer["headers"][*name] = json!({
+            response["headers"][*name] = json!({
                 "description": meaning, "schema": { "type": "string" },
             });
         }
-        self.0["responses"][status.to_string()] = answer;
+        self.0["responses"][status.to_string()] = response;
         self
     }
 
@@ -131,12 +131,12 @@ impl Operation {
         )
     }
 
-    pub fn json_answer(self, status: u16, description: &str, schema: &str) -> Self {
-        self.answer(status, description, &[("application/json", schema_ref(schema))])
+    pub fn json_response(self, status: u16, description: &str, schema: &str) -> Self {
+        self.response(status, description, &[("application/json", schema_ref(schema))])
     }
 
     pub fn problems(mut self, statuses: &[u16]) -> Self {
-        for (status, name, _) in PROBLEMS.iter().filter(|(each, ..)| statuses.contains(each)) {
+        for (status, name, _) in PROBLEMS.iter().filter(|(code, ..)| statuses.contains(code)) {
             let reference = json!({ "$ref": format!("#/components/responses/{name}") });
             self.0["responses"][status.to_string()] = reference;
         }
@@ -151,11 +151,11 @@ impl Operation {
 }
 
 fn content_map(content: &[(&str, Value)]) -> Value {
-    let each = content.iter().map(|(media, schema)| {
+    let items = content.iter().map(|(media, schema)| {
         let part = if schema.is_null() { json!({}) } else { json!({ "schema": schema }) };
         ((*media).to_owned(), part)
     });
-    Value::Object(each.collect())
+    Value::Object(items.collect())
 }
 
 /// A DNS label, which is what most names are, as a regular expression without anchors.
@@ -169,7 +169,7 @@ pub(super) fn holder_pattern() -> String {
 /// The parameters in a path's braces.
 fn path_params(path: &str) -> Value {
     let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
-    let each = names.map(|name| {
+    let items = names.map(|name| {
         let snapshot = path.contains("/snapshots/") && name == "name";
         let label = LABEL;
         let project = format!("^({label}:)?{label}$");
@@ -194,5 +194,5 @@ fn path_params(path: &str) -> Value {
         };
         json!({ "name": name, "in": "path", "required": true, "schema": schema })
     });
-    each.collect()
+    items.collect()
 }

@@ -21,8 +21,8 @@ pub(super) fn add(paths: &mut Map<String, Value>, row: &Row) {
     if row.allows.delete {
         delete(row).at(paths, "delete", &one);
     }
-    for each in row.verbs {
-        verb(row, each).at(paths, "post", &format!("{one}/{}", each.name));
+    for kind_verb in row.verbs {
+        verb(row, kind_verb).at(paths, "post", &format!("{one}/{}", kind_verb.name));
     }
 }
 
@@ -40,7 +40,7 @@ fn snake(name: &str) -> String {
 }
 
 /// `join-token` → `join token`, as sentences are written.
-fn words(name: &str) -> String {
+fn spaced(name: &str) -> String {
     name.replace('-', " ")
 }
 
@@ -51,7 +51,7 @@ fn list(row: &Row) -> Operation {
         ("application/json", schema_ref(&page)),
         ("text/event-stream", json!({ "type": "string" })),
     ];
-    paging(Operation::new(row.plural, &id, &format!("Lists {}.", words(row.plural))))
+    paging(Operation::new(row.plural, &id, &format!("Lists {}.", spaced(row.plural))))
         .query(
             "label",
             &json!({ "type": "array", "items": { "type": "string", "pattern": LABEL } }),
@@ -69,7 +69,7 @@ fn list(row: &Row) -> Operation {
             "With `watch`: resume after this revision instead of listing first.",
         )
         .consistent()
-        .answer(200, "One page, or with `watch` a stream of changes.", &content)
+        .response(200, "One page, or with `watch` a stream of changes.", &content)
         .problems(&[404, 406, 422])
 }
 
@@ -95,7 +95,7 @@ fn get(row: &Row) -> Operation {
     let id = format!("get_{}", snake(row.kind));
     Operation::new(row.plural, &id, &format!("Shows one {}.", key::display_kind(row.kind)))
         .consistent()
-        .answer_with(200, "The object.", &[("application/json", schema_ref(&name))], &[ETAG])
+        .response_with(200, "The object.", &[("application/json", schema_ref(&name))], &[ETAG])
         .problems(&[404, 406])
 }
 
@@ -111,9 +111,9 @@ const ETAG: (&str, &str) = ("ETag", "The revision of the spec's last write, in q
 
 fn create(row: &Row) -> Operation {
     let name = object_name(row.kind);
-    let answer = created_name(row.kind);
+    let created_schema = created_name(row.kind);
     // Fails on a server that other nodes cannot join.
-    let further: &[u16] = if row.kind == JoinToken::KIND { &[501] } else { &[] };
+    let extra: &[u16] = if row.kind == JoinToken::KIND { &[501] } else { &[] };
     let id = format!("create_{}", snake(row.kind));
     Operation::new(row.plural, &id, &format!("Creates {}.", with_article(row)))
         .header(
@@ -122,14 +122,14 @@ fn create(row: &Row) -> Operation {
             "Repeating a request with the same key within 24 hours returns the first response.",
         )
         .json_body(true, &format!("{name}Draft"))
-        .answer_with(
+        .response_with(
             201,
             "Created. `Novacron-Task` names the creation task, if there is one.",
-            &[("application/json", schema_ref(&answer))],
+            &[("application/json", schema_ref(&created_schema))],
             &[ETAG, ("Location", "Path of the new object."), TASK],
         )
         .problems(&[404, 409, 422, 507])
-        .problems(further)
+        .problems(extra)
 }
 
 fn patch(row: &Row) -> Operation {
@@ -139,7 +139,7 @@ fn patch(row: &Row) -> Operation {
     if_match(Operation::new(row.plural, &id, &format!("Updates {}.", with_article(row))))
         .describe("The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.")
         .body(true, &[("application/merge-patch+json", body.clone()), ("application/json", body)])
-        .answer_with(
+        .response_with(
             200,
             "The updated object. `Novacron-Task` names the task that applies it, if there is one.",
             &[("application/json", schema_ref(&name))],
@@ -167,10 +167,10 @@ fn delete(row: &Row) -> Operation {
                 &json!({ "type": "boolean" }),
                 "Change nothing; list the objects that would be deleted and kept.",
             )
-            .json_answer(200, "With `dry_run`: the preview.", "DeletePreview")
-            .answer(204, "Deleted.", &[]);
+            .json_response(200, "With `dry_run`: the preview.", "DeletePreview")
+            .response(204, "Deleted.", &[]);
     operation
-        .json_answer(202, "Deletion has started; the task tracks it.", "Task")
+        .json_response(202, "Deletion has started; the task tracks it.", "Task")
         .problems(&[404, 409, 412, 507])
 }
 
@@ -182,12 +182,12 @@ fn verb(row: &Row, verb: &Verb) -> Operation {
     }
     let operation = match verb.answer {
         VerbResponse::Task => {
-            operation.json_answer(202, "The task that runs the operation.", "Task")
+            operation.json_response(202, "The task that runs the operation.", "Task")
         }
         VerbResponse::Object => {
-            operation.json_answer(200, "The updated object.", &object_name(row.kind))
+            operation.json_response(200, "The updated object.", &object_name(row.kind))
         }
-        VerbResponse::Link => operation.json_answer(201, "The single-use link.", "SignInLink"),
+        VerbResponse::Link => operation.json_response(201, "The single-use link.", "SignInLink"),
     };
     operation.problems(&[404, 409, 422, 501, 507])
 }

@@ -10,18 +10,18 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
             "Lists every node with its scores or the reasons why it is ineligible. A VM that is \
              already placed is evaluated as if it were scheduled now.",
         )
-        .json_answer(200, "The explanation.", "Explanation")
+        .json_response(200, "The explanation.", "Explanation")
         .problems(&[404, 406])
         .at(paths, "get", "/v1/projects/{project}/vms/{name}/explain");
     Operation::new("nodes", "what_if_node_down", "Shows where a node's VMs would go if it failed.")
         .describe("A dry run: nothing is changed.")
-        .json_answer(200, "The dry run's result.", "Rehearsal")
+        .json_response(200, "The dry run's result.", "Rehearsal")
         .problems(&[404, 406])
         .at(paths, "get", "/v1/nodes/{name}/what-if-down");
     let summary = "Shows where a node's VMs would go if it were drained, and which cannot move.";
     Operation::new("nodes", "what_if_node_drained", summary)
         .describe("A dry run: nothing is changed. For a node in maintenance, lists the VMs left.")
-        .json_answer(200, "The dry run's result.", "Rehearsal")
+        .json_response(200, "The dry run's result.", "Rehearsal")
         .problems(&[404, 406])
         .at(paths, "get", "/v1/nodes/{name}/what-if-drained");
     let gain = json!({ "type": "integer", "minimum": 1, "maximum": 100 });
@@ -29,12 +29,12 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
     Operation::new("nodes", "propose_balance", "Proposes migrations that even out node load.")
         .describe("The fewest migrations that achieve the requested gain. Nothing is changed.")
         .query("gain", &gain, what)
-        .json_answer(200, "The proposal.", "Balance")
+        .json_response(200, "The proposal.", "Balance")
         .problems(&[406, 422])
         .at(paths, "get", "/v1/cluster/balance");
     Operation::new("nodes", "apply_balance", "Migrates VMs to even out node load.")
         .json_body(false, "BalanceRequest")
-        .json_answer(202, "The task that runs the migrations.", "Task")
+        .json_response(202, "The task that runs the migrations.", "Task")
         .problems(&[409, 422])
         .at(paths, "post", "/v1/cluster/balance");
 }

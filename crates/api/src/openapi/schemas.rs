@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use novacron_model::cluster::join_token::NewJoinToken;
 use novacron_model::cluster::keyring::KeyStatus;
-use novacron_model::compute::placement::{Explanation, Rehearsal};
+use novacron_model::compute::placement::{Explanation, PlacementDryRun};
 use novacron_model::identity::provider::{BeginSignIn, SignInAttempt, SignInProviders};
 use novacron_model::identity::session::{
     ChangePassword, RecoveryCodes, RefreshSession, SecondFactorChoice, SecondFactorOffer, Session,
     SignIn, SignInLink,
 };
 use novacron_model::monitoring::chain::Verification;
-use novacron_model::monitoring::metrics::{FigureList, Figures};
+use novacron_model::monitoring::metrics::{MetricSeries, MetricSummaryList};
 use novacron_model::request::{
     BalanceRequest, DeletePreview, DraftMeta, ExecRequest, ExecResult, NewToken, System, Ticket,
     TicketRequest,
@@ -50,8 +50,8 @@ pub(crate) fn components(rows: &[Row]) -> Components {
     for schema in all.values_mut() {
         bound_integers(schema);
     }
-    let inward = reachable_from_requests(&all, rows);
-    for name in inward {
+    let request_schemas = reachable_from_requests(&all, rows);
+    for name in request_schemas {
         close(&mut all, &name);
     }
     all
@@ -100,8 +100,8 @@ fn model(rows: &[Row]) -> Components {
     collect::<Problem>(&mut found);
     collect::<Uploaded>(&mut found);
     collect::<Catalogue>(&mut found);
-    collect::<Figures>(&mut found);
-    collect::<FigureList>(&mut found);
+    collect::<MetricSeries>(&mut found);
+    collect::<MetricSummaryList>(&mut found);
     collect::<DeletePreview>(&mut found);
     collect::<ExecRequest>(&mut found);
     collect::<ExecResult>(&mut found);
@@ -124,12 +124,12 @@ fn model(rows: &[Row]) -> Components {
     collect::<KeyStatus>(&mut found);
     collect::<System>(&mut found);
     collect::<Explanation>(&mut found);
-    collect::<Rehearsal>(&mut found);
+    collect::<PlacementDryRun>(&mut found);
     collect::<BalanceRequest>(&mut found);
-    let each = found.into_iter().map(|(name, schema)| {
+    let converted = found.into_iter().map(|(name, schema)| {
         (name, serde_json::to_value(schema).unwrap_or_else(|_| json!({ "type": "object" })))
     });
-    each.collect()
+    converted.collect()
 }
 
 fn add_object(all: &mut Components, row: &Row) {

@@ -1,4 +1,4 @@
-//! From a request's JSON to a typed value, strictly.
+//! Strict decoding of JSON request bodies.
 
 use novacron_model::strict;
 use serde::Serialize;
@@ -42,11 +42,11 @@ mod tests {
     use super::*;
 
     fn field_at_fault(body: Value) -> Option<String> {
-        strict::<Draft<Vm>>(body).err().and_then(|refusal| refusal.error.field)
+        strict::<Draft<Vm>>(body).err().and_then(|api_error| api_error.error.field)
     }
 
     #[test]
-    fn refusals_name_the_field() {
+    fn errors_name_the_field() {
         let meta = json!({ "name": "web" });
         let with = |spec: Value| field_at_fault(json!({ "meta": meta, "spec": spec }));
         assert_eq!(with(json!({})), None);

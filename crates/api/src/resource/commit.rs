@@ -22,13 +22,14 @@ const ATTEMPTS: usize = 16;
 pub async fn admitted<T: Send>(
     api: &Api,
     caller: &Caller,
-    deed: AuditedAction<'_>,
+    audited: AuditedAction<'_>,
     project: Option<&str>,
     mut admit: impl FnMut(&mut Request<'_>) -> ApiResult<(Admitted, T)> + Send,
 ) -> ApiResult<(T, Option<Uuid>)> {
     let mut attempt = 1;
     loop {
-        let (Admitted { txn, task }, value) = decide(api, caller, deed, project, &mut admit)?;
+        let (Admitted { txn, task }, value) =
+            run_admission(api, caller, audited, project, &mut admit)?;
         if txn.is_empty() {
             return Ok((value, task));
         }
@@ -41,26 +42,27 @@ pub async fn admitted<T: Send>(
 }
 
 /// Decides without committing.
-fn decide<T>(
+fn run_admission<T>(
     api: &Api,
     caller: &Caller,
-    deed: AuditedAction<'_>,
+    audited: AuditedAction<'_>,
     project: Option<&str>,
     admit: &mut (impl FnMut(&mut Request<'_>) -> ApiResult<(Admitted, T)> + Send),
 ) -> ApiResult<(Admitted, T)> {
-    let at = api.store.snapshot();
+    let state = api.store.snapshot();
     let project: Option<Object<Project>> = match project {
         None => None,
         Some(name) => {
-            super::project_uid(&at, name)?;
-            Some(object::expect(&at, None, name)?)
+            super::project_uid(&state, name)?;
+            Some(object::expect(&state, None, name)?)
         }
     };
-    let seal = |secret: &Secret| entropy::seal(&data_key::current(&at, keys::ring(api)?)?, secret);
+    let seal =
+        |secret: &Secret| entropy::seal(&data_key::current(&state, keys::ring(api)?)?, secret);
     let now = entropy::now();
     let owner = caller.user.as_ref().map_or(&*caller.actor, |user| user.name.as_str());
     let mut request = Request {
-        at: &at,
+        at: &state,
         now,
         actor: &caller.actor,
         owner,
@@ -71,11 +73,11 @@ fn decide<T>(
     };
     let (mut admitted, value) = admit(&mut request)?;
     // A worker has no replica and therefore no quota counters.
-    if api.config.upwards.is_none() {
-        quota::charge(&at, &mut admitted.txn, now)?;
-        data_key::keep_current(&at, &mut admitted.txn);
+    if api.config.upstream.is_none() {
+        quota::charge(&state, &mut admitted.txn, now)?;
+        data_key::keep_current(&state, &mut admitted.txn);
     }
-    audit::record(api, caller, deed, &request, &mut admitted)?;
+    audit::record(api, caller, audited, &request, &mut admitted)?;
     Ok((admitted, value))
 }
 

@@ -34,7 +34,8 @@ pub struct Claim {
 pub struct Earlier {
     request: String,
     time: Time,
-    pub family: String,
+    #[serde(rename = "family")]
+    pub object_key: String,
     pub task: Option<Uuid>,
 }
 
@@ -49,8 +50,8 @@ impl Claim {
 }
 
 /// Looks up the key's earlier result. Fails if the key was used for a different request.
-pub fn earlier(at: &Snapshot, claim: &Claim, now: Time) -> ApiResult<Option<Earlier>> {
-    let Some(record) = at.get(&claim.key) else { return Ok(None) };
+pub fn earlier(state: &Snapshot, claim: &Claim, now: Time) -> ApiResult<Option<Earlier>> {
+    let Some(record) = state.get(&claim.key) else { return Ok(None) };
     let earlier: Earlier = serde_json::from_str(record.value.get())
         .map_err(|error| Error::internal(format!("record {}: {error}", claim.key)))?;
     if earlier.time.plus(LIFETIME) <= now {
@@ -63,25 +64,26 @@ pub fn earlier(at: &Snapshot, claim: &Claim, now: Time) -> ApiResult<Option<Earl
     Ok(Some(earlier))
 }
 
-pub fn record(claim: &Claim, family: &str, admitted: &Admitted, now: Time) -> Earlier {
+pub fn record(claim: &Claim, object_key: &str, admitted: &Admitted, now: Time) -> Earlier {
     Earlier {
         request: claim.request.clone(),
         time: now,
-        family: family.to_owned(),
+        object_key: object_key.to_owned(),
         task: admitted.task,
     }
 }
 
 /// Adds the record, and the deletion of expired ones, to the creation's transaction.
-pub fn remember(at: &Snapshot, claim: &Claim, record: &Earlier, txn: &mut Txn) -> ApiResult<()> {
+pub fn remember(state: &Snapshot, claim: &Claim, record: &Earlier, txn: &mut Txn) -> ApiResult<()> {
     let key = Key::new(&claim.key);
-    txn.preconditions.push(match at.get(&claim.key) {
+    txn.preconditions.push(match state.get(&claim.key) {
         None => Precondition::Absent(key.clone()),
         Some(old) => Precondition::At(key.clone(), old.revision),
     });
     let value = to_raw_value(record).map_err(|error| Error::internal(error.to_string()))?;
-    let neighbours = at.scan(PREFIX, &claim.key).chain(at.scan(PREFIX, PREFIX)).take(SWEEP);
-    let old = neighbours.filter(|near| near.key != key && outdated(near, record.time));
+    let neighbours = state.scan(PREFIX, &claim.key).chain(state.scan(PREFIX, PREFIX)).take(SWEEP);
+    let old =
+        neighbours.filter(|neighbour| neighbour.key != key && outdated(neighbour, record.time));
     // The precondition protects a record that is reused concurrently.
     let old: BTreeMap<_, _> = old.map(|old| (old.key.clone(), old.revision)).collect();
     for (key, revision) in old {
@@ -106,26 +108,26 @@ mod tests {
     const DAY: i64 = 24 * 60 * 60 * 1000;
 
     async fn create(store: &MemStore, key: &str, time: Time) {
-        let (at, claim) = (store.snapshot(), Claim::new("ana", key, "/v1", &"".into()));
-        let (family, request) = (key.to_owned(), claim.request.clone());
-        let record = Earlier { request, time, family, task: None };
+        let (state, claim) = (store.snapshot(), Claim::new("ana", key, "/v1", &"".into()));
+        let (object_key, request) = (key.to_owned(), claim.request.clone());
+        let record = Earlier { request, time, object_key, task: None };
         let mut txn = Txn::new();
-        assert!(remember(&at, &claim, &record, &mut txn).is_ok());
+        assert!(remember(&state, &claim, &record, &mut txn).is_ok());
         store.commit(txn).await.unwrap();
     }
 
     #[tokio::test]
-    async fn outdated_records_go_and_others_stay() {
+    async fn only_expired_records_are_pruned() {
         let store = MemStore::new();
         for number in 0..100 {
             create(&store, &format!("old {number}"), Time(0)).await;
         }
-        // Long after, and a few at a time.
+        // Each new record prunes a few expired ones.
         for number in 0..100 {
             create(&store, &format!("new {number}"), Time(30 * DAY)).await;
         }
-        let at = store.snapshot();
-        let left: Vec<Earlier> = at
+        let state = store.snapshot();
+        let left: Vec<Earlier> = state
             .scan(PREFIX, PREFIX)
             .map(|record| serde_json::from_str(record.value.get()).unwrap())
             .collect();
@@ -134,14 +136,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_key_stands_for_its_request_for_a_day() {
+    async fn key_is_bound_to_its_request_for_a_day() {
         let store = MemStore::new();
         create(&store, "a", Time(0)).await;
-        let (at, claim) = (store.snapshot(), Claim::new("ana", "a", "/v1", &"".into()));
-        assert!(matches!(earlier(&at, &claim, Time(DAY - 1)), Ok(Some(_))));
-        assert!(matches!(earlier(&at, &claim, Time(DAY)), Ok(None)));
+        let (state, claim) = (store.snapshot(), Claim::new("ana", "a", "/v1", &"".into()));
+        assert!(matches!(earlier(&state, &claim, Time(DAY - 1)), Ok(Some(_))));
+        assert!(matches!(earlier(&state, &claim, Time(DAY)), Ok(None)));
         let other = Claim { request: "other".to_owned(), ..claim };
-        assert!(earlier(&at, &other, Time(DAY - 1)).is_err());
+        assert!(earlier(&state, &other, Time(DAY - 1)).is_err());
         create(&store, "a", Time(2 * DAY)).await;
         assert_eq!(store.snapshot().scan(PREFIX, PREFIX).count(), 1);
     }

@@ -78,7 +78,7 @@ struct Position {
     revision: u64,
 }
 
-/// One page, as it goes over the wire.
+/// The response body of one page.
 #[derive(Debug, Serialize)]
 pub struct Page {
     items: Vec<Box<RawValue>>,
@@ -104,48 +104,50 @@ pub fn page(
     project: Option<&str>,
     query: &Query,
 ) -> ApiResult<Page> {
-    let at = api.store.snapshot();
-    let sight = Visibility::of(&at, caller);
-    let sees = |own: &Record| {
-        let name = own.key.as_str().rsplit('/').next().unwrap_or_default();
-        sight.as_ref().is_none_or(|sight| sight.sees(&at, row.kind, name, own.value.get()))
+    let state = api.store.snapshot();
+    let visibility = Visibility::of(&state, caller);
+    let sees = |spec_record: &Record| {
+        let name = spec_record.key.as_str().rsplit('/').next().unwrap_or_default();
+        visibility.as_ref().is_none_or(|visibility| {
+            visibility.sees(&state, row.kind, name, spec_record.value.get())
+        })
     };
-    let scope = super::scope_uid(&at, project)?;
+    let scope = super::scope_uid(&state, project)?;
     let list = fingerprint(row, scope, query);
     let position = query.page_token.as_deref().map(|text| decode(text, &list)).transpose()?;
     let limit = if query.limit == 0 { LIMIT } else { query.limit.min(LIMIT_MAX) };
     let prefix = row.ops.prefix(scope);
     let after = position.map(|position| position.after);
     let mut entries = match by_name(row, query.sort) {
-        Some(false) => in_name_order(&at, &prefix, query, &sees, after.as_ref(), limit + 1),
-        _ => in_other_order(&at, row, &prefix, query, &sees, after.as_ref(), limit + 1),
+        Some(false) => in_name_order(&state, &prefix, query, &sees, after.as_ref(), limit + 1),
+        _ => in_other_order(&state, row, &prefix, query, &sees, after.as_ref(), limit + 1),
     };
     let more = entries.len() > limit;
     entries.truncate(limit);
-    let next = more.then(|| entries.last().map(|last| encode(last, list, at.revision())));
+    let next = more.then(|| entries.last().map(|last| encode(last, list, state.revision())));
     let (mut items, mut unreadable) = (Vec::with_capacity(entries.len()), Vec::new());
     for entry in &entries {
-        let shown = row.ops.show(api, &at, &at.object_records(&entry.family));
-        match shown.and_then(|shown| redacted(sight.as_ref(), row, shown)) {
-            Ok(shown) => items.extend(shown.map(|shown| shown.json)),
-            Err(refusal) => {
+        let rendered = row.ops.show(api, &state, &state.object_records(&entry.object_key));
+        match rendered.and_then(|rendered| redacted(visibility.as_ref(), row, rendered)) {
+            Ok(rendered) => items.extend(rendered.map(|rendered| rendered.json)),
+            Err(api_error) => {
                 let name = entry.name().to_owned();
-                unreadable.push(Unreadable { name, reason: refusal.error.to_string() });
+                unreadable.push(Unreadable { name, reason: api_error.error.to_string() });
             }
         }
     }
-    Ok(Page { items, next_page_token: next.flatten(), revision: at.revision(), unreadable })
+    Ok(Page { items, next_page_token: next.flatten(), revision: state.revision(), unreadable })
 }
 
 /// Redacts an object for the caller.
 fn redacted(
-    sight: Option<&Visibility>,
+    visibility: Option<&Visibility>,
     row: &Row,
-    shown: Option<RenderedObject>,
+    rendered: Option<RenderedObject>,
 ) -> ApiResult<Option<RenderedObject>> {
-    match (sight, shown) {
-        (Some(sight), Some(shown)) => sight.redact(row.kind, shown).map(Some),
-        (_, shown) => Ok(shown),
+    match (visibility, rendered) {
+        (Some(visibility), Some(rendered)) => visibility.redact(row.kind, rendered).map(Some),
+        (_, rendered) => Ok(rendered),
     }
 }
 
@@ -160,42 +162,45 @@ fn by_name(row: &Row, sort: Sort) -> Option<bool> {
 }
 
 struct Entry {
-    family: String,
-    /// What the list is sorted by.
+    object_key: String,
+    /// The sort key.
     order: String,
 }
 
 impl Entry {
     fn name(&self) -> &str {
-        self.family.rsplit('/').next().unwrap_or_default()
+        self.object_key.rsplit('/').next().unwrap_or_default()
     }
 }
 
 /// Sorts after every key of an object and before the next object: `$` follows `#`.
-const BEHIND_SECTIONS: char = '$';
+const AFTER_SECTIONS: char = '$';
 
 fn in_name_order(
-    at: &Snapshot,
+    state: &Snapshot,
     prefix: &str,
     query: &Query,
     sees: &dyn Fn(&Record) -> bool,
     after: Option<&(String, String)>,
     count: usize,
 ) -> Vec<Entry> {
-    let start = after.map(|(_, name)| format!("{prefix}{name}{BEHIND_SECTIONS}"));
+    let start = after.map(|(_, name)| format!("{prefix}{name}{AFTER_SECTIONS}"));
     let start = start.as_deref().unwrap_or(prefix);
-    let entry = |key: &str| Entry { family: key.to_owned(), order: String::new() };
+    let entry = |key: &str| Entry { object_key: key.to_owned(), order: String::new() };
     let Some(((name, value), _)) = query.labels.split_first() else {
-        let own = at.scan(prefix, start).filter(|record| record.key.section().is_none());
-        let page = own.filter(|record| sees(record)).take(count);
+        let spec_records =
+            state.scan(prefix, start).filter(|record| record.key.section().is_none());
+        let page = spec_records.filter(|record| sees(record)).take(count);
         return page.map(|record| entry(record.key.as_str())).collect();
     };
     let label = key::label_index(name);
-    let keys = at.index_keys(&label, value, start);
+    let keys = state.index_keys(&label, value, start);
     keys.take_while(|key| key.as_str().starts_with(prefix))
         .filter(|key| {
-            let own = at.get(key.as_str()).filter(|own| carries(own, &query.labels));
-            own.is_some_and(sees)
+            let spec_record = state
+                .get(key.as_str())
+                .filter(|spec_record| has_labels(spec_record, &query.labels));
+            spec_record.is_some_and(sees)
         })
         .take(count)
         .map(|key| entry(key.as_str()))
@@ -203,7 +208,7 @@ fn in_name_order(
 }
 
 fn in_other_order(
-    at: &Snapshot,
+    state: &Snapshot,
     row: &Row,
     prefix: &str,
     query: &Query,
@@ -211,22 +216,22 @@ fn in_other_order(
     after: Option<&(String, String)>,
     count: usize,
 ) -> Vec<Entry> {
-    let mut all = in_name_order(at, prefix, query, sees, None, usize::MAX);
+    let mut all = in_name_order(state, prefix, query, sees, None, usize::MAX);
     if by_name(row, query.sort).is_none() {
         for entry in &mut all {
-            entry.order = at.get(&entry.family).map(created).unwrap_or_default();
+            entry.order = state.get(&entry.object_key).map(created).unwrap_or_default();
         }
     }
     all.sort_by(|a, b| (&a.order, a.name()).cmp(&(&b.order, b.name())));
     if matches!(query.sort, Sort::NameDown | Sort::CreatedDown) {
         all.reverse();
     }
-    let down = matches!(query.sort, Sort::NameDown | Sort::CreatedDown);
+    let descending = matches!(query.sort, Sort::NameDown | Sort::CreatedDown);
     let beyond = |entry: &Entry| {
         after.is_none_or(|(order, name)| {
             let here = (entry.order.as_str(), entry.name());
             let last = (order.as_str(), name.as_str());
-            if down { here < last } else { here > last }
+            if descending { here < last } else { here > last }
         })
     };
     all.into_iter().filter(beyond).take(count).collect()
@@ -235,7 +240,7 @@ fn in_other_order(
 /// When an object was created, as text that sorts; within a millisecond UUIDv7 keeps the order.
 fn created(record: &Record) -> String {
     #[derive(Deserialize)]
-    struct Own {
+    struct SpecRecord {
         meta: Meta,
     }
     #[derive(Deserialize)]
@@ -243,16 +248,17 @@ fn created(record: &Record) -> String {
         created: novacron_model::Time,
         uid: Uuid,
     }
-    let own: Option<Own> = serde_json::from_str(record.value.get()).ok();
-    let order = |Own { meta }: Own| format!("{:020}{}", meta.created.0.max(0), meta.uid);
-    own.map(order).unwrap_or_default()
+    let spec_record: Option<SpecRecord> = serde_json::from_str(record.value.get()).ok();
+    let order =
+        |SpecRecord { meta }: SpecRecord| format!("{:020}{}", meta.created.0.max(0), meta.uid);
+    spec_record.map(order).unwrap_or_default()
 }
 
 /// Whether a spec record carries all labels.
-pub fn carries(record: &Record, labels: &[(String, String)]) -> bool {
+pub fn has_labels(record: &Record, labels: &[(String, String)]) -> bool {
     labels.iter().all(|(name, value)| {
         let label = key::label_index(name);
-        record.index.iter().any(|(row, held)| *row == label && held == value)
+        record.index.iter().any(|(row, indexed)| *row == label && indexed == value)
     })
 }
 

@@ -53,8 +53,8 @@ fn find(value: &Value, path: &str) -> Option<String> {
     }
     match value {
         Value::Array(items) => {
-            let mut each = items.iter().enumerate();
-            each.find_map(|(index, item)| find(item, &format!("{path}[{index}]")))
+            let mut indexed = items.iter().enumerate();
+            indexed.find_map(|(index, item)| find(item, &format!("{path}[{index}]")))
         }
         Value::Object(fields) => {
             fields.iter().find_map(|(name, field)| find(field, &format!("{path}.{name}")))

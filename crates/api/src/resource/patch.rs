@@ -25,7 +25,7 @@ pub fn apply<K: Resource>(old: &Object<K>, patch: &Value) -> ApiResult<Object<K>
 }
 
 #[derive(Serialize, Deserialize)]
-struct Notes {
+struct EditableMeta {
     labels: std::collections::BTreeMap<String, String>,
     annotations: std::collections::BTreeMap<String, String>,
 }
@@ -35,9 +35,9 @@ fn patched_meta(old: &Meta, patch: &Value) -> ApiResult<Meta> {
         return Err(ApiError::malformed(Error::invalid("meta", "meta must be a JSON object")));
     };
     let current = to_value(old)?;
-    let mut notes = json!({ "labels": old.labels, "annotations": old.annotations });
+    let mut editable = json!({ "labels": old.labels, "annotations": old.annotations });
     for (name, value) in fields {
-        let slot = match notes.get_mut(name) {
+        let slot = match editable.get_mut(name) {
             Some(slot) => slot,
             None if current.get(name) == Some(value) => continue,
             None if current.get(name).is_some() => {
@@ -57,7 +57,7 @@ fn patched_meta(old: &Meta, patch: &Value) -> ApiResult<Meta> {
             *slot = Value::Object(Map::new());
         }
     }
-    let Notes { labels, annotations } = body::strict_merged(notes)?;
+    let EditableMeta { labels, annotations } = body::strict_merged(editable)?;
     Ok(Meta { labels, annotations, ..old.clone() })
 }
 
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_sent_back_as_shown_stays() {
+    fn masked_secret_in_a_patch_keeps_its_value() {
         let mut spec = json!({ "password": { "sealed": "abc" }, "x": 1 });
         merge(&mut spec, &json!({ "password": { "set": true }, "x": 2 }));
         assert_eq!(spec, json!({ "password": { "sealed": "abc" }, "x": 2 }));

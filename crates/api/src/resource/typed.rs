@@ -47,10 +47,10 @@ impl<K: Resource> Operations for Typed<K> {
     fn show(
         &self,
         api: &Api,
-        at: &Snapshot,
+        state: &Snapshot,
         records: &[&Record],
     ) -> ApiResult<Option<RenderedObject>> {
-        object::assemble::<K>(records)?.map(|object| shown(api, at, object)).transpose()
+        object::assemble::<K>(records)?.map(|object| render(api, state, object)).transpose()
     }
 
     async fn create(
@@ -86,18 +86,18 @@ impl<K: Resource> Operations for Typed<K> {
         if_match: &IfMatch,
     ) -> ApiResult<Written> {
         self.check_name(target.name)?;
-        let deed = AuditedAction::on::<K>("update", target.name);
-        let ((), task) = commit::admitted(api, caller, deed, target.project, |request| {
+        let audited = AuditedAction::on::<K>("update", target.name);
+        let ((), task) = commit::admitted(api, caller, audited, target.project, |request| {
             let old = expect::<K>(request, target.name)?;
             if_match.check(&old)?;
             let new = patch::apply(&old, wanted)?;
             Ok((K::update(request, &old, new)?, ()))
         })
         .await?;
-        let at = api.store.snapshot();
-        let scope = super::scope_uid(&at, target.project)?;
-        let shown = shown(api, &at, object::expect::<K>(&at, scope, target.name)?)?;
-        Ok(Written { shown, task })
+        let state = api.store.snapshot();
+        let scope = super::scope_uid(&state, target.project)?;
+        let rendered = render(api, &state, object::expect::<K>(&state, scope, target.name)?)?;
+        Ok(Written { rendered, task })
     }
 
     async fn delete(
@@ -109,8 +109,8 @@ impl<K: Resource> Operations for Typed<K> {
         if_match: &IfMatch,
     ) -> ApiResult<Deleted> {
         self.check_name(target.name)?;
-        let deed = AuditedAction::on::<K>("delete", target.name);
-        let ((), task) = commit::admitted(api, caller, deed, target.project, |request| {
+        let audited = AuditedAction::on::<K>("delete", target.name);
+        let ((), task) = commit::admitted(api, caller, audited, target.project, |request| {
             let old = expect::<K>(request, target.name)?;
             if_match.check(&old)?;
             Ok((K::delete(request, &old, options)?, ()))
@@ -121,10 +121,10 @@ impl<K: Resource> Operations for Typed<K> {
 
     fn preview_delete(&self, api: &Api, target: Target<'_>) -> ApiResult<DeletePreview> {
         self.check_name(target.name)?;
-        let at = api.store.snapshot();
-        let scope = super::scope_uid(&at, target.project)?;
-        let object = object::expect::<K>(&at, scope, target.name)?;
-        Ok(K::preview_delete(&at, &object))
+        let state = api.store.snapshot();
+        let scope = super::scope_uid(&state, target.project)?;
+        let object = object::expect::<K>(&state, scope, target.name)?;
+        Ok(K::preview_delete(&state, &object))
     }
 }
 
@@ -149,8 +149,8 @@ pub async fn create_from<K: Resource>(
     name: String,
     mut admit: impl FnMut(&mut Request<'_>) -> ApiResult<novacron_control::Admitted> + Send,
 ) -> ApiResult<Written> {
-    let deed = AuditedAction::on::<K>("create", &name);
-    let (earlier, task) = commit::admitted(api, caller, deed, project, |request| {
+    let audited = AuditedAction::on::<K>("create", &name);
+    let (earlier, task) = commit::admitted(api, caller, audited, project, |request| {
         if let Some(claim) = &idempotency
             && let Some(earlier) = idempotency::earlier(request.at, claim, request.now)?
         {
@@ -159,21 +159,21 @@ pub async fn create_from<K: Resource>(
         let mut admitted = admit(request)?;
         if let Some(claim) = &idempotency {
             let scope = request.project.map(|project| project.meta.uid);
-            let family = key::object::<K>(scope, &name);
-            let record = idempotency::record(claim, &family, &admitted, request.now);
+            let object_key = key::object::<K>(scope, &name);
+            let record = idempotency::record(claim, &object_key, &admitted, request.now);
             idempotency::remember(request.at, claim, &record, &mut admitted.txn)?;
         }
         Ok((admitted, None))
     })
     .await?;
-    let at = api.store.snapshot();
-    let (family, task) = match earlier {
-        Some(earlier) => (earlier.family, earlier.task),
-        None => (key::object::<K>(super::scope_uid(&at, project)?, &name), task),
+    let state = api.store.snapshot();
+    let (object_key, task) = match earlier {
+        Some(earlier) => (earlier.object_key, earlier.task),
+        None => (key::object::<K>(super::scope_uid(&state, project)?, &name), task),
     };
-    let object = object::by_key::<K>(&at, &family)?
+    let object = object::by_key::<K>(&state, &object_key)?
         .ok_or_else(|| Error::conflict("the object was created and has since been deleted"))?;
-    Ok(Written { shown: shown(api, &at, object)?, task })
+    Ok(Written { rendered: render(api, &state, object)?, task })
 }
 
 fn expect<K: Resource>(request: &Request<'_>, name: &str) -> ApiResult<Object<K>> {
@@ -181,12 +181,12 @@ fn expect<K: Resource>(request: &Request<'_>, name: &str) -> ApiResult<Object<K>
     Ok(object::expect::<K>(request.at, scope, name)?)
 }
 
-fn shown<K: Resource>(
+fn render<K: Resource>(
     api: &Api,
-    at: &Snapshot,
+    state: &Snapshot,
     mut object: Object<K>,
 ) -> ApiResult<RenderedObject> {
-    K::complete(at, &mut object);
+    K::complete(state, &mut object);
     if let Some(task) = (&mut object as &mut dyn Any).downcast_mut::<Object<Task>>()
         && task.status.outcome.is_none()
     {
@@ -196,13 +196,13 @@ fn shown<K: Resource>(
         provider.status.redirect_uri = providers::redirect_uri(api, provider.name());
     }
     let json = super::to_json(&object)?;
-    let mut shown = RenderedObject { meta: object.meta, json };
-    if mask::may_hold_sealed(shown.json.get()) {
-        let mut value = shown.value()?;
+    let mut rendered = RenderedObject { meta: object.meta, json };
+    if mask::may_hold_sealed(rendered.json.get()) {
+        let mut value = rendered.value()?;
         mask::mask(&mut value["spec"]);
-        shown.json = super::to_json(&value)?;
+        rendered.json = super::to_json(&value)?;
     }
-    Ok(shown)
+    Ok(rendered)
 }
 
 /// The progress of a running task.
@@ -217,13 +217,13 @@ pub fn live(api: &Api, task: &TaskSpec) -> Option<Live> {
     let awaited = || of(pending_image::awaited_by(&api.store.snapshot(), task)?);
     match own {
         Some(own) if own.step == step::WAIT_FOR_DISKS => {
-            let shown = awaited().map(|live| Live { log: own.log.clone(), ..task.place(live) });
-            shown.or(Some(own))
+            let rendered = awaited().map(|live| Live { log: own.log.clone(), ..task.place(live) });
+            rendered.or(Some(own))
         }
         own => own.or_else(awaited).or_else(|| {
-            let at = api.store.snapshot();
-            let pending = || Some(Live::at(&pending_image::why_pending(&at, task)?, 0, 0));
-            maintenance::live(&at, task, entropy::now()).or_else(pending)
+            let state = api.store.snapshot();
+            let pending = || Some(Live::at(&pending_image::why_pending(&state, task)?, 0, 0));
+            maintenance::live(&state, task, entropy::now()).or_else(pending)
         }),
     }
 }

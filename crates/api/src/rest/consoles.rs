@@ -39,12 +39,12 @@ type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
 pub async fn ticket(call: RequestContext, payload: Payload) -> ApiResult<Response> {
     call.params(&[])?;
-    let ticket = make_ticket(&call.api, &call.caller, call.target(), payload.required()?)?;
+    let ticket = create_ticket(&call.api, &call.caller, call.target(), payload.required()?)?;
     Ok((StatusCode::CREATED, Json(ticket)).into_response())
 }
 
-/// Makes a ticket; `body` is a [`TicketRequest`].
-pub fn make_ticket(
+/// Creates a ticket; `body` is a [`TicketRequest`].
+pub fn create_ticket(
     api: &Api,
     caller: &Caller,
     target: Target<'_>,
@@ -68,16 +68,16 @@ pub async fn serial(call: RequestContext, upgrade: Upgrade) -> ApiResult<Respons
     let replay = params.number("replay", 0..=REPLAY_MAX)?.unwrap_or(REPLAY);
     let vm = vm(&call.api, call.target())?;
     let upgrade = websocket(upgrade)?;
-    let line = call.api.gateway.serial(&vm, replay).await?;
-    Ok(open(upgrade, call, line))
+    let stream = call.api.gateway.serial(&vm, replay).await?;
+    Ok(open(upgrade, call, stream))
 }
 
 pub async fn screen(call: RequestContext, upgrade: Upgrade) -> ApiResult<Response> {
     call.params(&["ticket"])?;
     let vm = vm(&call.api, call.target())?;
     let upgrade = websocket(upgrade)?;
-    let line = call.api.gateway.screen(&vm).await?;
-    Ok(open(upgrade, call, line))
+    let stream = call.api.gateway.screen(&vm).await?;
+    Ok(open(upgrade, call, stream))
 }
 
 fn websocket(upgrade: Upgrade) -> ApiResult<WebSocketUpgrade> {
@@ -87,18 +87,18 @@ fn websocket(upgrade: Upgrade) -> ApiResult<WebSocketUpgrade> {
     })
 }
 
-fn open(upgrade: WebSocketUpgrade, call: RequestContext, line: Box<dyn Duplex>) -> Response {
+fn open(upgrade: WebSocketUpgrade, call: RequestContext, stream: Box<dyn Duplex>) -> Response {
     upgrade
         .protocols(["binary"])
         .max_message_size(FRAME_MAX)
-        .on_upgrade(move |socket| bridge(socket, call.api, call.caller, line))
+        .on_upgrade(move |socket| bridge(socket, call.api, call.caller, stream))
 }
 
 /// Copies bytes in both directions until either side closes or the caller's credential becomes
 /// invalid.
-async fn bridge(socket: WebSocket, api: Arc<Api>, caller: Caller, line: Box<dyn Duplex>) {
+async fn bridge(socket: WebSocket, api: Arc<Api>, caller: Caller, stream: Box<dyn Duplex>) {
     let (mut to_client, mut from_client) = socket.split();
-    let (mut from_guest, mut to_guest) = tokio::io::split(line);
+    let (mut from_guest, mut to_guest) = tokio::io::split(stream);
     let outward = async {
         let mut buffer = vec![0; 16 << 10];
         while let Ok(count @ 1..) = from_guest.read(&mut buffer).await {

@@ -28,7 +28,7 @@ pub struct RequestContext {
 }
 
 impl RequestContext {
-    /// The query's parameters; others than `known` are refused.
+    /// The query parameters; those not in `known` are rejected.
     pub fn params(&self, known: &[&str]) -> ApiResult<Params> {
         Params::parse(self.query.as_deref().unwrap_or_default(), known)
     }
@@ -44,13 +44,13 @@ impl RequestContext {
     /// Rejects clients that do not accept `media`.
     pub fn accepts(&self, media: &str) -> ApiResult<()> {
         let mut lines = self.headers.get_all(header::ACCEPT).iter().peekable();
-        let family = media.split('/').next().unwrap_or_default();
-        let takes = |range: &str| {
+        let media_type = media.split('/').next().unwrap_or_default();
+        let matches = |range: &str| {
             let range = range.split(';').next().unwrap_or_default().trim();
-            range == media || range == "*/*" || range.strip_suffix("/*") == Some(family)
+            range == media || range == "*/*" || range.strip_suffix("/*") == Some(media_type)
         };
         let any = lines.peek().is_none()
-            || lines.filter_map(|line| line.to_str().ok()).flat_map(|l| l.split(',')).any(takes);
+            || lines.filter_map(|line| line.to_str().ok()).flat_map(|l| l.split(',')).any(matches);
         if any {
             return Ok(());
         }

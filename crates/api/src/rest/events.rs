@@ -33,9 +33,9 @@ pub struct Filter {
 
 impl Filter {
     /// Restricts the filter to the project that currently has the name.
-    pub fn at(self, at: &Snapshot) -> Self {
+    pub fn for_current_project(self, state: &Snapshot) -> Self {
         let since = self.project.as_deref().map(|name| {
-            let project = object::get::<Project>(at, None, name).ok().flatten();
+            let project = object::get::<Project>(state, None, name).ok().flatten();
             // A deleted project matches no events.
             project.map_or(Time(i64::MAX), |project| project.meta.created)
         });
@@ -43,15 +43,15 @@ impl Filter {
     }
 
     pub fn matches(&self, event: &Event) -> bool {
-        let about = event.object.as_ref();
-        let project = about.and_then(|object| object.project.as_ref());
+        let subject = event.object.as_ref();
+        let project = subject.and_then(|object| object.project.as_ref());
         let in_project = match (&self.project, project) {
             (None, _) => true,
             (Some(_), None) => self.cluster,
-            (Some(wanted), Some(own)) => own.as_str() == wanted,
+            (Some(wanted), Some(actual)) => actual.as_str() == wanted,
         };
         let of_object = self.object.as_ref().is_none_or(|(kind, name)| {
-            about.is_some_and(|object| object.kind == *kind && object.name == *name)
+            subject.is_some_and(|object| object.kind == *kind && object.name == *name)
         });
         let in_time = self.since.is_none_or(|since| event.time >= since);
         in_time && in_project && of_object && self.level.is_none_or(|level| event.level >= level)
@@ -78,8 +78,8 @@ pub async fn list(call: RequestContext) -> ApiResult<Response> {
     let from = resume(&call, &params)?;
     if params.flag("watch")? {
         call.accepts("text/event-stream")?;
-        let at = call.api.store.snapshot().revision();
-        let from = from.or(Some(at));
+        let revision = call.api.store.snapshot().revision();
+        let from = from.or(Some(revision));
         let wanted = FeedSpec { from, events: Some(query.filter), ..FeedSpec::default() };
         let feed = Feed::open(&call.api, &call.caller, wanted).await?;
         return Ok(sse::respond(call.api, call.caller, feed, Form::Plain, call.project));
@@ -94,7 +94,7 @@ fn query(call: &RequestContext, params: &Params) -> ApiResult<Query> {
         project: call.project.clone(),
         cluster: false,
         object: params.text("object").map(parse_object).transpose()?,
-        level: params.word("level")?,
+        level: params.variant("level")?,
         since: None,
     };
     Ok(Query {
@@ -112,8 +112,8 @@ pub fn parse_object(text: &str) -> ApiResult<(String, String)> {
 
 /// One page, newest first. The token is the sequence number that the page ended at.
 pub fn page(api: &Api, query: &Query) -> ApiResult<Value> {
-    let at = api.store.snapshot();
-    let filter = query.filter.clone().at(&at);
+    let state = api.store.snapshot();
+    let filter = query.filter.clone().for_current_project(&state);
     let before = match &query.page_token {
         None => u64::MAX,
         Some(token) => {
@@ -125,10 +125,10 @@ pub fn page(api: &Api, query: &Query) -> ApiResult<Value> {
         }
     };
     let limit = if query.limit == 0 { list::LIMIT } else { query.limit };
-    let entries = at.stream(event::STREAM, 0).rev().filter(|entry| entry.sequence < before);
+    let entries = state.stream(event::STREAM, 0).rev().filter(|entry| entry.sequence < before);
     let mut events = entries.filter_map(read).filter(|event| filter.matches(event));
     let items: Vec<Event> = events.by_ref().take(limit).collect();
-    let mut page = json!({ "items": items, "revision": at.revision() });
+    let mut page = json!({ "items": items, "revision": state.revision() });
     if let (Some(last), true) = (items.last(), events.next().is_some()) {
         page["next_page_token"] = last.sequence.to_string().into();
     }

@@ -14,7 +14,7 @@ use crate::resource::{Typed, scope_uid};
 
 pub async fn of_volume(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["format", "snapshot"])?;
-    let format = params.word("format")?.unwrap_or_default();
+    let format = params.variant("format")?.unwrap_or_default();
     let snapshot = snapshot(&params)?;
     let volume = find::<Volume>(&call)?;
     let content = call.api.gateway.export_volume(&volume, snapshot, format).await?;
@@ -31,9 +31,9 @@ pub async fn of_vm(call: RequestContext) -> ApiResult<Response> {
 
 fn find<K: novacron_control::Resource>(call: &RequestContext) -> ApiResult<Object<K>> {
     Typed::<K>::OPERATIONS.check_name(&call.name)?;
-    let at = call.api.store.snapshot();
-    let scope = scope_uid(&at, call.project())?;
-    Ok(object::expect::<K>(&at, scope, &call.name)?)
+    let state = call.api.store.snapshot();
+    let scope = scope_uid(&state, call.project())?;
+    Ok(object::expect::<K>(&state, scope, &call.name)?)
 }
 
 /// `SNAPSHOT` or `VM.SNAPSHOT`.

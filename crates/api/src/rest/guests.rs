@@ -63,9 +63,9 @@ fn mode_header(mode: Option<FileMode>) -> Option<[(&'static str, String); 1]> {
 /// The VM that a request names.
 pub fn vm(api: &Api, target: Target<'_>) -> ApiResult<Object<Vm>> {
     Typed::<Vm>::OPERATIONS.check_name(target.name)?;
-    let at = api.store.snapshot();
-    let scope = scope_uid(&at, target.project)?;
-    Ok(object::expect::<Vm>(&at, scope, target.name)?)
+    let state = api.store.snapshot();
+    let scope = scope_uid(&state, target.project)?;
+    Ok(object::expect::<Vm>(&state, scope, target.name)?)
 }
 
 fn guest_path(params: &Params) -> ApiResult<&str> {

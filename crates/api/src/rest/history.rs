@@ -58,7 +58,7 @@ fn filter(call: &RequestContext, params: &Params) -> ApiResult<Filter> {
         object: params.text("object").map(parse_object).transpose()?,
         actor: params.text("actor").map(str::to_owned),
         action: params.text("action").map(str::to_owned),
-        level: params.word("level")?,
+        level: params.variant("level")?,
         since: params.time("since")?,
         until: params.time("until")?,
     })
@@ -66,12 +66,12 @@ fn filter(call: &RequestContext, params: &Params) -> ApiResult<Filter> {
 
 /// One page. The token is the sequence number that the page ended at.
 pub async fn page(api: &Api, stream: Stream, query: &Query) -> ApiResult<Value> {
-    let at = api.store.snapshot();
+    let state = api.store.snapshot();
     let mut filter = query.filter.clone();
     if let Some(name) = &filter.project {
-        resource::project_uid(&at, name)?;
+        resource::project_uid(&state, name)?;
         // Exclude entries of an earlier project with the same name.
-        let created = object::expect::<Project>(&at, None, name)?.meta.created;
+        let created = object::expect::<Project>(&state, None, name)?.meta.created;
         filter.since = filter.since.max(Some(created));
     }
     let before = match &query.page_token {
@@ -82,22 +82,23 @@ pub async fn page(api: &Api, stream: Stream, query: &Query) -> ApiResult<Value> 
         })?,
     };
     let limit = if query.limit == 0 { list::LIMIT } else { query.limit };
-    let mut lines = api.history.newest(stream, &filter, before, limit + 1).await?;
-    let more = lines.len() > limit;
-    lines.truncate(limit);
-    let items: Vec<Value> = lines.iter().filter_map(|line| shown(stream, line)).collect();
-    let mut page = json!({ "items": items, "revision": at.revision() });
-    if let (Some(last), true) = (lines.last(), more) {
+    let mut entries = api.history.newest(stream, &filter, before, limit + 1).await?;
+    let more = entries.len() > limit;
+    entries.truncate(limit);
+    let items: Vec<Value> =
+        entries.iter().filter_map(|chained| render_entry(stream, chained)).collect();
+    let mut page = json!({ "items": items, "revision": state.revision() });
+    if let (Some(last), true) = (entries.last(), more) {
         page["next_page_token"] = last.sequence.to_string().into();
     }
     Ok(page)
 }
 
 /// Tasks keep their usual form; other entries get their sequence number.
-fn shown(stream: Stream, line: &ChainEntry) -> Option<Value> {
-    let mut entry: Value = serde_json::from_str(line.entry.get()).ok()?;
+fn render_entry(stream: Stream, chained: &ChainEntry) -> Option<Value> {
+    let mut entry: Value = serde_json::from_str(chained.entry.get()).ok()?;
     if stream != Stream::Tasks {
-        entry["sequence"] = line.sequence.into();
+        entry["sequence"] = chained.sequence.into();
     }
     Some(entry)
 }
@@ -116,17 +117,17 @@ pub fn export(stream: Stream, call: &RequestContext) -> ApiResult<Response> {
     let after = params.number("after", 0..=i64::MAX as u64)?.unwrap_or(0);
     let limit = params.number("limit", 1..=i64::MAX as u64)?.unwrap_or(u64::MAX);
     let api = call.api.clone();
-    let pieces = futures::stream::unfold((after, limit), move |(after, left)| {
+    let chunks = futures::stream::unfold((after, limit), move |(after, left)| {
         let api = api.clone();
         async move {
-            let some = usize::try_from(left).unwrap_or(BATCH).min(BATCH);
-            if some == 0 {
+            let count = usize::try_from(left).unwrap_or(BATCH).min(BATCH);
+            if count == 0 {
                 return None;
             }
-            match api.history.after(stream, after, some).await {
-                Ok(lines) => {
-                    let last = lines.last()?.sequence;
-                    Some((text(&lines), (last, left - lines.len() as u64)))
+            match api.history.after(stream, after, count).await {
+                Ok(entries) => {
+                    let last = entries.last()?.sequence;
+                    Some((text(&entries), (last, left - entries.len() as u64)))
                 }
                 Err(error) => Some((Err(error), (after, 0))),
             }
@@ -140,13 +141,13 @@ pub fn export(stream: Stream, call: &RequestContext) -> ApiResult<Response> {
             format!("attachment; filename=\"novacron-{}.jsonl\"", stream.name()),
         ),
     ];
-    Ok((headers, response_body(call, pieces.boxed())).into_response())
+    Ok((headers, response_body(call, chunks.boxed())).into_response())
 }
 
-fn text(lines: &[ChainEntry]) -> Result<Bytes> {
+fn text(entries: &[ChainEntry]) -> Result<Bytes> {
     let mut text = Vec::new();
-    for line in lines {
-        serde_json::to_writer(&mut text, line)
+    for chained in entries {
+        serde_json::to_writer(&mut text, chained)
             .map_err(|error| Error::internal(error.to_string()))?;
         text.push(b'\n');
     }

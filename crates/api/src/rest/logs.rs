@@ -19,7 +19,7 @@ const TAIL_MAX: u64 = 64 << 20;
 
 pub async fn of_vm(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["source", "tail", "follow"])?;
-    let source: LogSource = params.word("source")?.unwrap_or_default();
+    let source: LogSource = params.variant("source")?.unwrap_or_default();
     let (tail, follow) = extent(&params)?;
     let vm = vm(&call.api, call.target())?;
     let log = call.api.gateway.log(&vm, source, tail, follow).await?;

@@ -71,8 +71,8 @@ pub fn resume(call: &RequestContext, params: &Params) -> ApiResult<Option<u64>> 
 pub fn get(row: Row, call: &RequestContext) -> ApiResult<Response> {
     call.params(&["consistent"])?.flag("consistent")?;
     call.accepts("application/json")?;
-    let shown = resource::read(&call.api, &call.caller, &row, call.target())?;
-    Ok(object(StatusCode::OK, &shown))
+    let rendered = resource::read(&call.api, &call.caller, &row, call.target())?;
+    Ok(object(StatusCode::OK, &rendered))
 }
 
 pub async fn create(row: Row, call: RequestContext, body: Payload) -> ApiResult<Response> {
@@ -81,7 +81,7 @@ pub async fn create(row: Row, call: RequestContext, body: Payload) -> ApiResult<
     let claim = call.claim(&body)?;
     let (api, caller) = (&call.api, &call.caller);
     let created = row.create(api, caller, call.project(), body, claim).await?;
-    let location = format!("{}/{}", call.path, created.shown.meta.name);
+    let location = format!("{}/{}", call.path, created.rendered.meta.name);
     let mut response = written(StatusCode::CREATED, &created);
     if let Ok(location) = HeaderValue::from_str(&location) {
         response.headers_mut().insert(header::LOCATION, location);
@@ -110,8 +110,8 @@ pub async fn delete(row: Row, call: RequestContext) -> ApiResult<Response> {
     match row.delete(api, caller, call.target(), options, &if_match).await? {
         Deleted::Gone => Ok(StatusCode::NO_CONTENT.into_response()),
         Deleted::Task(uid) => {
-            let shown = task(api, call.project(), &uid.to_string())?;
-            Ok(object(StatusCode::ACCEPTED, &shown))
+            let rendered = task(api, call.project(), &uid.to_string())?;
+            Ok(object(StatusCode::ACCEPTED, &rendered))
         }
     }
 }
@@ -128,13 +128,13 @@ pub async fn verb(
         _ => body.or_empty(),
     };
     let (api, caller) = (&call.api, &call.caller);
-    let shown = verbs::perform(api, caller, &row, verb, call.target(), body).await?;
+    let rendered = verbs::perform(api, caller, &row, verb, call.target(), body).await?;
     let status = match verb.answer {
         VerbAnswer::Task => StatusCode::ACCEPTED,
         VerbAnswer::Object => StatusCode::OK,
         VerbAnswer::Link => StatusCode::CREATED,
     };
-    let mut response = object(status, &shown);
+    let mut response = object(status, &rendered);
     if verb.answer == VerbAnswer::Link {
         let private = HeaderValue::from_static("no-store");
         response.headers_mut().insert(header::CACHE_CONTROL, private);
@@ -151,7 +151,7 @@ pub fn task(api: &Api, project: Option<&str>, name: &str) -> ApiResult<RenderedO
 
 /// Responds with an object and its task, if there is one.
 fn written(status: StatusCode, written: &Written) -> Response {
-    let mut response = object(status, &written.shown);
+    let mut response = object(status, &written.rendered);
     if let Some(task) = written.task.and_then(|task| task.to_string().parse().ok()) {
         response.headers_mut().insert("novacron-task", task);
     }
@@ -159,9 +159,9 @@ fn written(status: StatusCode, written: &Written) -> Response {
 }
 
 /// An object with its `ETag`.
-pub fn object(status: StatusCode, shown: &RenderedObject) -> Response {
-    let mut response = (status, Json(&shown.json)).into_response();
-    if let Ok(tag) = HeaderValue::from_str(&format!("\"{}\"", shown.meta.revision)) {
+pub fn object(status: StatusCode, rendered: &RenderedObject) -> Response {
+    let mut response = (status, Json(&rendered.json)).into_response();
+    if let Ok(tag) = HeaderValue::from_str(&format!("\"{}\"", rendered.meta.revision)) {
         response.headers_mut().insert(header::ETAG, tag);
     }
     response

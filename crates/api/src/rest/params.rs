@@ -1,5 +1,4 @@
-//! Query parameters, strictly: unknown and repeated ones are refused, and each refusal names the
-//! parameter.
+//! Strict parsing of query parameters: unknown and repeated ones are rejected by name.
 
 use std::ops::RangeInclusive;
 
@@ -28,7 +27,7 @@ impl Params {
                 };
                 return Err(ApiError::malformed(Error::invalid(name, message).hint(hint)));
             }
-            if name != REPEATABLE && pairs.iter().any(|(held, _)| *held == name) {
+            if name != REPEATABLE && pairs.iter().any(|(key, _)| *key == name) {
                 return Err(bad(&name, "given more than once"));
             }
             pairs.push((name.into_owned(), value.into_owned()));
@@ -37,11 +36,11 @@ impl Params {
     }
 
     pub fn text(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(held, _)| held == name).map(|(_, value)| value.as_str())
+        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(held, _)| held == name).map(|(_, value)| value.as_str())
+        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     pub fn flag(&self, name: &str) -> ApiResult<bool> {
@@ -67,7 +66,7 @@ impl Params {
     }
 
     /// Parses a parameter as an enum value.
-    pub fn word<T: DeserializeOwned>(&self, name: &str) -> ApiResult<Option<T>> {
+    pub fn variant<T: DeserializeOwned>(&self, name: &str) -> ApiResult<Option<T>> {
         let Some(text) = self.text(name) else { return Ok(None) };
         serde_json::from_value(Value::from(text))
             .map(Some)

@@ -21,7 +21,7 @@ use crate::state::Api;
 
 const BYTES_MAX: usize = 1 << 20;
 /// The limit for unauthenticated clients, which only need to send sign-in data.
-const STRANGERS_BYTES_MAX: usize = 4 << 10;
+const ANONYMOUS_BYTES_MAX: usize = 4 << 10;
 /// Extra bytes to read and discard from an oversized body: a client that is still sending when the
 /// connection closes never sees the response.
 const DROPPED_MAX: usize = 16 << 20;
@@ -56,10 +56,10 @@ impl FromRequest<Arc<Api>> for Payload {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _api: &Arc<Api>) -> ApiResult<Self> {
-        let known = request.extensions().get::<Caller>().is_some();
+        let authenticated = request.extensions().get::<Caller>().is_some();
         let (parts, body) = request.into_parts();
-        let max = if known { BYTES_MAX } else { STRANGERS_BYTES_MAX };
-        let dropped = if known { DROPPED_MAX } else { STRANGERS_BYTES_MAX };
+        let max = if authenticated { BYTES_MAX } else { ANONYMOUS_BYTES_MAX };
+        let dropped = if authenticated { DROPPED_MAX } else { ANONYMOUS_BYTES_MAX };
         let bytes = match tokio::time::timeout(TIME_MAX, read(body, max, dropped)).await {
             Ok(Ok(Some(bytes))) => bytes,
             Ok(Ok(None)) => return Err(too_large(max)),
@@ -109,7 +109,7 @@ fn check_type(headers: &HeaderMap) -> ApiResult<()> {
     let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media = given.unwrap_or_default().split(';').next().unwrap_or_default().trim();
     let known = ["application/json", "application/merge-patch+json"];
-    if known.iter().any(|each| media.eq_ignore_ascii_case(each)) {
+    if known.iter().any(|supported| media.eq_ignore_ascii_case(supported)) {
         return Ok(());
     }
     let error = Error::invalid("Content-Type", "the body must be JSON");

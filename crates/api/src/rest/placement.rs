@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use novacron_control::cluster::maintenance;
 use novacron_control::compute::{balance as balances, scheduler};
 use novacron_model::compute::balance::Balance;
-use novacron_model::compute::placement::{Explanation, Rehearsal};
+use novacron_model::compute::placement::{Explanation, PlacementDryRun};
 use novacron_model::request::BalanceRequest;
 use novacron_model::tenancy::project;
 use novacron_model::{Error, Node, Scope, Vm};
@@ -28,7 +28,7 @@ pub async fn explain(call: RequestContext) -> ApiResult<Response> {
     Ok(Json(explanation(&call.api, call.target())?).into_response())
 }
 
-pub async fn without(call: RequestContext) -> ApiResult<Response> {
+pub async fn node_down(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     call.accepts("application/json")?;
     Ok(Json(dry_run(&call.api, &call.name)?).into_response())
@@ -56,24 +56,24 @@ pub async fn apply_balance(call: RequestContext, body: Payload) -> ApiResult<Res
 /// Explains a VM's placement, or why it has no node.
 pub fn explanation(api: &Api, target: Target<'_>) -> ApiResult<Explanation> {
     Typed::<Vm>::OPERATIONS.check_name(target.name)?;
-    let at = api.store.snapshot();
-    let vm = object::expect::<Vm>(&at, scope_uid(&at, target.project)?, target.name)?;
-    Ok(scheduler::explain(&at, &vm)?)
+    let state = api.store.snapshot();
+    let vm = object::expect::<Vm>(&state, scope_uid(&state, target.project)?, target.name)?;
+    Ok(scheduler::explain(&state, &vm)?)
 }
 
 /// Where the VMs of a node would go without it.
-pub fn dry_run(api: &Api, node: &str) -> ApiResult<Rehearsal> {
+pub fn dry_run(api: &Api, node: &str) -> ApiResult<PlacementDryRun> {
     Typed::<Node>::OPERATIONS.check_name(node)?;
-    let at = api.store.snapshot();
-    Ok(scheduler::without(&at, &object::expect::<Node>(&at, None, node)?)?)
+    let state = api.store.snapshot();
+    Ok(scheduler::without(&state, &object::expect::<Node>(&state, None, node)?)?)
 }
 
 /// Where the VMs of a node would go if it were drained.
-pub fn drain(api: &Api, node: &str) -> ApiResult<Rehearsal> {
+pub fn drain(api: &Api, node: &str) -> ApiResult<PlacementDryRun> {
     Typed::<Node>::OPERATIONS.check_name(node)?;
-    let at = api.store.snapshot();
-    let node = object::expect::<Node>(&at, None, node)?;
-    Ok(maintenance::dry_run_drain(&at, &node, entropy::now())?)
+    let state = api.store.snapshot();
+    let node = object::expect::<Node>(&state, None, node)?;
+    Ok(maintenance::dry_run_drain(&state, &node, entropy::now())?)
 }
 
 /// Proposes migrations that even out node load. `gain` is in percentage points.
@@ -88,11 +88,12 @@ pub async fn rebalance(
     caller: &Caller,
     body: &BalanceRequest,
 ) -> ApiResult<RenderedObject> {
-    let home = Some(project::DEFAULT);
+    let task_project = Some(project::DEFAULT);
     let admit =
         |request: &mut novacron_control::Request<'_>| Ok((balances::apply(request, body)?, ()));
-    let deed = AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "balance", name: "" };
-    let ((), task) = commit::admitted(api, caller, deed, home, admit).await?;
+    let audited =
+        AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "balance", name: "" };
+    let ((), task) = commit::admitted(api, caller, audited, task_project, admit).await?;
     let task = task.ok_or_else(|| Error::internal("a balance without a task"))?;
-    objects::task(api, home, &task.to_string())
+    objects::task(api, task_project, &task.to_string())
 }

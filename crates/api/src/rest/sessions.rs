@@ -26,80 +26,80 @@ pub async fn show(call: RequestContext) -> ApiResult<Response> {
 
 pub async fn open(
     State(api): State<Arc<Api>>,
-    Extension(visitor): Extension<ClientInfo>,
+    Extension(client_info): Extension<ClientInfo>,
     body: Payload,
 ) -> ApiResult<Response> {
-    ready(&api)?;
-    let asked: SignIn = body.into()?;
-    let tokens = asked.tokens;
-    let granted = sign_in::sign_in(&api, visitor, asked).await?;
-    answer(StatusCode::CREATED, granted, tokens, visitor)
+    require_ready(&api)?;
+    let input: SignIn = body.into()?;
+    let tokens = input.tokens;
+    let granted = sign_in::sign_in(&api, client_info, input).await?;
+    session_response(StatusCode::CREATED, granted, tokens, client_info)
 }
 
 pub async fn offer_providers(State(api): State<Arc<Api>>) -> ApiResult<Response> {
-    ready(&api)?;
+    require_ready(&api)?;
     Ok(Json(providers::offered(&api)).into_response())
 }
 
 pub async fn begin(
     State(api): State<Arc<Api>>,
-    Extension(visitor): Extension<ClientInfo>,
+    Extension(client_info): Extension<ClientInfo>,
     body: Payload,
 ) -> ApiResult<Response> {
-    ready(&api)?;
-    Ok(private(Json(providers::begin(&api, visitor, &body.into()?).await?).into_response()))
+    require_ready(&api)?;
+    Ok(private(Json(providers::begin(&api, client_info, &body.into()?).await?).into_response()))
 }
 
 /// Browsers send a cookie and no body.
 pub async fn renew(
     State(api): State<Arc<Api>>,
-    Extension(visitor): Extension<ClientInfo>,
+    Extension(client_info): Extension<ClientInfo>,
     headers: HeaderMap,
     body: Payload,
 ) -> ApiResult<Response> {
-    ready(&api)?;
+    require_ready(&api)?;
     let tokens = !body.is_absent();
-    let shown = if tokens {
+    let refresh_token = if tokens {
         body.into::<RefreshSession>()?.refresh
     } else {
         let cookie = guard::cookie(&headers, REFRESH_COOKIE);
         cookie.ok_or_else(ApiError::unauthenticated)?.to_owned()
     };
-    let granted = sessions::renew(&api, visitor, &shown).await?;
-    answer(StatusCode::OK, granted, tokens, visitor)
+    let granted = sessions::renew(&api, client_info, &refresh_token).await?;
+    session_response(StatusCode::OK, granted, tokens, client_info)
 }
 
 pub async fn end(
-    Extension(visitor): Extension<ClientInfo>,
+    Extension(client_info): Extension<ClientInfo>,
     call: RequestContext,
 ) -> ApiResult<Response> {
     call.params(&[])?;
     sessions::sign_out(&call.api, &call.caller).await?;
     let mut response = StatusCode::NO_CONTENT.into_response();
-    set_cookies(&mut response, sessions::cookies(None, visitor.tls))?;
+    set_cookies(&mut response, sessions::cookies(None, client_info.tls))?;
     Ok(response)
 }
 
-fn ready(api: &Api) -> ApiResult<()> {
+fn require_ready(api: &Api) -> ApiResult<()> {
     if api.config.readiness.is_ready() {
         return Ok(());
     }
     Err(Error::unavailable("the store is not ready yet").hint("try again").into())
 }
 
-fn answer(
+fn session_response(
     status: StatusCode,
     granted: Granted,
     tokens: bool,
-    visitor: ClientInfo,
+    client_info: ClientInfo,
 ) -> ApiResult<Response> {
-    let Granted { mut session, tokens: made } = granted;
+    let Granted { mut session, tokens: issued } = granted;
     if tokens {
-        session.tokens = Some(made);
+        session.tokens = Some(issued);
         return Ok(private((status, Json(session)).into_response()));
     }
     let mut response = (status, Json(session)).into_response();
-    set_cookies(&mut response, sessions::cookies(Some(&made), visitor.tls))?;
+    set_cookies(&mut response, sessions::cookies(Some(&issued), client_info.tls))?;
     Ok(response)
 }
 

@@ -18,10 +18,10 @@ const IDLE_MAX: Duration = Duration::from_mins(1);
 
 /// Minimum bytes that a reader must consume per minute of waiting for it. Far below any realistic
 /// link speed, but it ensures that an export slot is eventually freed.
-const READ_LEAST: u64 = 1 << 20;
-const READ_WITHIN: Duration = Duration::from_mins(1);
+const READ_MIN_BYTES: u64 = 1 << 20;
+const READ_WINDOW: Duration = Duration::from_mins(1);
 
-/// What a client sends, chunk by chunk.
+/// Streams a request body.
 pub fn request_stream(body: Body) -> ByteStream {
     let chunks = body.into_data_stream();
     futures::stream::unfold(Some(chunks), |chunks| async {
@@ -50,12 +50,12 @@ pub fn response_body(call: &RequestContext, content: ByteStream) -> Body {
 pub fn with_min_rate(mut content: ByteStream) -> ByteStream {
     let (mut reader, chunks) = mpsc::channel(0);
     tokio::spawn(async move {
-        let mut pace = MinRate::default();
+        let mut rate = MinRate::default();
         while let Some(chunk) = content.next().await {
             let size = chunk.as_ref().map_or(0, |bytes| bytes.len() as u64);
-            let asked = Instant::now();
-            match timeout(pace.left(), reader.send(chunk)).await {
-                Ok(Ok(())) => pace.took(size, asked.elapsed()),
+            let started = Instant::now();
+            match timeout(rate.left(), reader.send(chunk)).await {
+                Ok(Ok(())) => rate.took(size, started.elapsed()),
                 Ok(Err(_)) => return,
                 Err(_) => return tracing::info!("download aborted: the client stopped reading"),
             }
@@ -74,13 +74,13 @@ struct MinRate {
 impl MinRate {
     /// The remaining time to wait for the reader.
     fn left(&self) -> Duration {
-        READ_WITHIN.saturating_sub(self.waited)
+        READ_WINDOW.saturating_sub(self.waited)
     }
 
     fn took(&mut self, size: u64, waited: Duration) {
         self.taken += size;
         self.waited += waited;
-        if self.taken >= READ_LEAST {
+        if self.taken >= READ_MIN_BYTES {
             *self = Self::default();
         }
     }
@@ -107,35 +107,35 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_file_is_let_go_when_it_is_not_read_on() {
-        let (content, held) = endless(READ_LEAST);
+    async fn download_is_aborted_when_the_reader_stalls() {
+        let (content, held) = endless(READ_MIN_BYTES);
         let mut read = with_min_rate(content);
         for _ in 0..10 {
-            sleep(READ_WITHIN / 2).await;
+            sleep(READ_WINDOW / 2).await;
             read.next().await.unwrap().unwrap();
         }
         assert!(held.upgrade().is_some(), "a slow reader is served");
-        sleep(READ_WITHIN * 2).await;
-        assert!(held.upgrade().is_none(), "its reader sleeps");
-        assert!(read.count().await <= 2, "no more than was on its way");
+        sleep(READ_WINDOW * 2).await;
+        assert!(held.upgrade().is_none(), "a stalled reader is dropped");
+        assert!(read.count().await <= 2, "only buffered chunks remain");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_file_is_let_go_when_it_is_read_to_keep_its_place() {
-        let (content, held) = endless(READ_LEAST / 8);
+    async fn download_is_aborted_below_the_minimum_rate() {
+        let (content, held) = endless(READ_MIN_BYTES / 8);
         let mut read = with_min_rate(content);
         for _ in 0..10 {
-            sleep(READ_WITHIN / 2).await;
+            sleep(READ_WINDOW / 2).await;
             read.next().await;
         }
-        assert!(held.upgrade().is_none(), "a quarter of a MiB comes to each minute");
+        assert!(held.upgrade().is_none(), "256 KiB per minute is below the minimum");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_time_that_content_takes_is_not_its_readers() {
-        let (content, held) = endless(READ_LEAST / 8);
+    async fn slow_producer_does_not_count_against_the_reader() {
+        let (content, held) = endless(READ_MIN_BYTES / 8);
         let slow = content.then(|chunk| async {
-            sleep(READ_WITHIN / 2).await;
+            sleep(READ_WINDOW / 2).await;
             chunk
         });
         let mut read = with_min_rate(slow.boxed());
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_file_is_let_go_with_its_reader() {
+    async fn content_is_dropped_with_its_reader() {
         let (content, held) = endless(1);
         let mut read = with_min_rate(content);
         read.next().await.unwrap().unwrap();

@@ -25,19 +25,19 @@ pub const OFFSET: HeaderName = HeaderName::from_static("upload-offset");
 /// Total size of the upload in bytes.
 pub const LENGTH: HeaderName = HeaderName::from_static("upload-length");
 
-/// Says that an open file came with the request, in place of a body.
+/// Indicates that the request passes a file descriptor instead of a body.
 pub const FROM: HeaderName = HeaderName::from_static("upload-from");
 const DESCRIPTOR: &[u8] = b"descriptor";
 
 pub async fn upload(
     call: RequestContext,
-    handed: Option<Extension<ReceivedFd>>,
+    passed_fd: Option<Extension<ReceivedFd>>,
     body: Body,
 ) -> ApiResult<Response> {
     call.params(&[])?;
     let image = image(&call)?;
     if let Some(from) = call.headers.get(FROM) {
-        let file = file(from, handed.and_then(|Extension(handed)| handed.take()))?;
+        let file = file(from, passed_fd.and_then(|Extension(passed_fd)| passed_fd.take()))?;
         call.api.gateway.upload_file(&image, file).await?;
         return accepted(&call, &image);
     }
@@ -54,12 +54,12 @@ pub async fn upload(
     accepted(&call, &image)
 }
 
-fn file(from: &HeaderValue, handed: Option<File>) -> ApiResult<File> {
+fn file(from: &HeaderValue, passed_fd: Option<File>) -> ApiResult<File> {
     if from.as_bytes() != DESCRIPTOR {
         let error = Error::invalid("Upload-From", "the header must be `descriptor` or absent");
         return Err(ApiError::malformed(error));
     }
-    handed.ok_or_else(|| {
+    passed_fd.ok_or_else(|| {
         let error = Error::invalid("Upload-From", "no open file came with the request");
         error.hint("pass a file descriptor over the unix socket, or send the content").into()
     })
@@ -94,28 +94,28 @@ fn progress(uploaded: Uploaded) -> Response {
 
 fn accepted(call: &RequestContext, image: &Object<Image>) -> ApiResult<Response> {
     let task = import_task(&call.api.store.snapshot(), image)?;
-    let shown = objects::task(&call.api, call.project(), task.name())?;
-    Ok(objects::object(StatusCode::ACCEPTED, &shown))
+    let rendered = objects::task(&call.api, call.project(), task.name())?;
+    Ok(objects::object(StatusCode::ACCEPTED, &rendered))
 }
 
 fn image(call: &RequestContext) -> ApiResult<Object<Image>> {
     Typed::<Image>::OPERATIONS.check_name(&call.name)?;
-    let at = call.api.store.snapshot();
-    let scope = scope_uid(&at, call.project())?;
-    Ok(object::expect::<Image>(&at, scope, &call.name)?)
+    let state = call.api.store.snapshot();
+    let scope = scope_uid(&state, call.project())?;
+    Ok(object::expect::<Image>(&state, scope, &call.name)?)
 }
 
 fn number(call: &RequestContext, name: &HeaderName) -> ApiResult<Option<u64>> {
     let Some(value) = call.headers.get(name) else { return Ok(None) };
     let number = value.to_str().ok().and_then(|text| text.parse().ok());
-    let shown = if *name == OFFSET { "Upload-Offset" } else { "Upload-Length" };
-    let bad = || ApiError::malformed(Error::invalid(shown, "must be a number of bytes"));
+    let field = if *name == OFFSET { "Upload-Offset" } else { "Upload-Length" };
+    let bad = || ApiError::malformed(Error::invalid(field, "must be a number of bytes"));
     number.map(Some).ok_or_else(bad)
 }
 
 /// The newest task about an image: its import.
-fn import_task(at: &Snapshot, image: &Object<Image>) -> ApiResult<Object<Task>> {
-    let tasks = object::indexed::<Task>(at, index::TARGET, &image.meta.uid.to_string());
+fn import_task(state: &Snapshot, image: &Object<Image>) -> ApiResult<Object<Task>> {
+    let tasks = object::indexed::<Task>(state, index::TARGET, &image.meta.uid.to_string());
     let none = || Error::conflict(format!("image \"{}\" has no task any more", image.name()));
     Ok(tasks.into_iter().next_back().ok_or_else(none)?)
 }

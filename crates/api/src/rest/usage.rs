@@ -41,8 +41,8 @@ enum Format {
 pub async fn show(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["since", "until", "by", "format"])?;
     let (since, until) = (params.time("since")?, params.time("until")?);
-    let by = params.word("by")?.unwrap_or_default();
-    let is_csv = params.word("format")? == Some(Format::Csv);
+    let by = params.variant("by")?.unwrap_or_default();
+    let is_csv = params.variant("format")? == Some(Format::Csv);
     call.accepts(if is_csv { "text/csv" } else { "application/json" })?;
     let report =
         report(&call.api, &Query { project: call.project.clone(), since, until, by }).await?;
@@ -57,19 +57,19 @@ pub async fn show(call: RequestContext) -> ApiResult<Response> {
 }
 
 pub async fn report(api: &Api, query: &Query) -> ApiResult<UsageReport> {
-    let (at, now) = (api.store.snapshot(), entropy::now());
-    let uid = resource::scope_uid(&at, query.project.as_deref())?;
+    let (state, now) = (api.store.snapshot(), entropy::now());
+    let uid = resource::scope_uid(&state, query.project.as_deref())?;
     let (since, until) = hours(query, now)?;
     let object = query.project.clone().map(|name| (Project::KIND.to_owned(), name));
     let filter = Filter { object, since: Some(since), until: Some(until), ..Filter::default() };
-    let meant = |entry: &MeterEntry| {
+    let selected = |entry: &MeterEntry| {
         (since..until).contains(&entry.time) && uid.is_none_or(|uid| uid == entry.uid)
     };
     let (mut sums, mut total) = (BTreeMap::new(), Consumption::default());
     // Read both from one snapshot, so that an hour that ends meanwhile is counted once.
-    let (mut entries, mut before) = (metering::pending(&at, now), at.stream_next(STREAM));
+    let (mut entries, mut before) = (metering::pending(&state, now), state.stream_next(STREAM));
     loop {
-        for entry in entries.into_iter().filter(meant) {
+        for entry in entries.into_iter().filter(selected) {
             total += entry.used;
             *sums.entry((query.by.start(entry.time), entry.project)).or_default() += entry.used;
         }
@@ -77,10 +77,10 @@ pub async fn report(api: &Api, query: &Query) -> ApiResult<UsageReport> {
             let error = Error::invalid("by", format!("the report exceeds {ROWS_MAX} rows"));
             return Err(error.hint("group by day or month, or choose a shorter period").into());
         }
-        let lines = api.history.newest(Stream::Metering, &filter, before, BATCH).await?;
-        let Some(last) = lines.last() else { break };
+        let batch = api.history.newest(Stream::Metering, &filter, before, BATCH).await?;
+        let Some(last) = batch.last() else { break };
         before = last.sequence;
-        let read = lines.iter().map(|line| serde_json::from_str(line.entry.get()));
+        let read = batch.iter().map(|chained| serde_json::from_str(chained.entry.get()));
         entries = read.collect::<Result<_, _>>().map_err(|error| {
             Error::internal(format!("cannot read a metering entry: {error}"))
                 .hint("see `novacron db verify`")

@@ -22,6 +22,7 @@ pub async fn activate(call: RequestContext) -> ApiResult<Response> {
 /// Activates the newest version that all members support and returns the resulting status.
 pub async fn activated(api: &Api, caller: &Caller) -> ApiResult<ClusterVersion> {
     let admit = |request: &mut Request<'_>| Ok(version::activate(request)?);
-    let deed = AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "activate", name: "" };
-    Ok(commit::admitted(api, caller, deed, None, admit).await?.0)
+    let audited =
+        AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "activate", name: "" };
+    Ok(commit::admitted(api, caller, audited, None, admit).await?.0)
 }

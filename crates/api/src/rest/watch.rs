@@ -20,9 +20,9 @@ const EVENTS: &str = "events";
 pub async fn watch(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["project", "kinds", "from"])?;
     let project = params.text("project").unwrap_or(project::DEFAULT).to_owned();
-    let at = call.api.store.snapshot();
-    authz::enter(&at, &call.caller, &project)?;
-    resource::project_uid(&at, &project)?;
+    let state = call.api.store.snapshot();
+    authz::enter(&state, &call.caller, &project)?;
+    resource::project_uid(&state, &project)?;
     let (rows, events) = kinds(params.text("kinds"))?;
     let from = resume(&call, &params)?;
     let wanted = FeedSpec {

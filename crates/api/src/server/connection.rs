@@ -39,7 +39,7 @@ fn connections_max() -> usize {
     CONNECTIONS_MAX.min(files / 4)
 }
 
-/// What every listener's loop needs.
+/// State shared by the accept loops.
 #[derive(Debug, Clone)]
 pub(super) struct Serving {
     pub router: Router,
@@ -55,10 +55,10 @@ impl Serving {
                 () = self.closing.cancelled() => return,
                 accepted = listener.accept() => accepted,
             };
-            let Some((stream, remote)) = survive(accepted).await else { continue };
+            let Some((stream, remote)) = log_accept_error(accepted).await else { continue };
             let Ok(permit) = limit.clone().try_acquire_owned() else { continue };
             let Ok(local) = stream.local_addr() else { continue };
-            prepare(&stream, UNREAD_MAX);
+            set_socket_options(&stream, UNREAD_MAX);
             let (serving, acceptor) = (self.clone(), acceptor.clone());
             let remote = remote.ip().to_canonical();
             let peer = Peer::Tcp { local, remote, tls: acceptor.is_some() };
@@ -83,7 +83,7 @@ impl Serving {
                 () = self.closing.cancelled() => return,
                 accepted = listener.accept() => accepted,
             };
-            let Some((stream, _)) = survive(accepted).await else { continue };
+            let Some((stream, _)) = log_accept_error(accepted).await else { continue };
             let Ok(permit) = limit.clone().try_acquire_owned() else { continue };
             let Some(uid) = stream.peer_cred().ok().map(|peer| peer.uid()) else { continue };
             if !grouped && !unix::is_trusted(uid) {
@@ -91,9 +91,9 @@ impl Serving {
                 continue;
             }
             let serving = self.clone();
-            let (stream, handed) = FdStream::new(stream);
+            let (stream, passed_fd) = FdStream::new(stream);
             self.connections.spawn(async move {
-                serving.client(stream, Peer::Unix { uid }, Some(handed), permit).await;
+                serving.client(stream, Peer::Unix { uid }, Some(passed_fd), permit).await;
             });
         }
     }
@@ -111,24 +111,24 @@ impl Serving {
         self,
         stream: S,
         peer: Peer,
-        handed: Option<ReceivedFd>,
+        passed_fd: Option<ReceivedFd>,
         _permit: OwnedSemaphorePermit,
     ) where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        self.http(stream, peer, handed).await;
+        self.http(stream, peer, passed_fd).await;
     }
 
-    /// `handed` receives the file descriptors passed on the connection.
-    async fn http<S>(self, stream: S, peer: Peer, handed: Option<ReceivedFd>)
+    /// `passed_fd` receives the file descriptors passed on the connection.
+    async fn http<S>(self, stream: S, peer: Peer, passed_fd: Option<ReceivedFd>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let router = self.router;
         let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(peer);
-            if let Some(handed) = &handed {
-                request.extensions_mut().insert(handed.clone());
+            if let Some(passed_fd) = &passed_fd {
+                request.extensions_mut().insert(passed_fd.clone());
             }
             router.clone().oneshot(request.map(axum::body::Body::new))
         });
@@ -147,7 +147,7 @@ impl Serving {
 }
 
 /// Sets optional socket options; failures are ignored.
-fn prepare(stream: &TcpStream, unread_max: Duration) {
+fn set_socket_options(stream: &TcpStream, unread_max: Duration) {
     // Otherwise small responses wait for the client's acknowledgements.
     let _ = stream.set_nodelay(true);
     // Otherwise a client that stops reading holds its connection forever; see tcp(7).
@@ -155,7 +155,7 @@ fn prepare(stream: &TcpStream, unread_max: Duration) {
     let _ = rustix::net::sockopt::set_tcp_user_timeout(stream, millis);
 }
 
-async fn survive<T>(accepted: io::Result<T>) -> Option<T> {
+async fn log_accept_error<T>(accepted: io::Result<T>) -> Option<T> {
     match accepted {
         Ok(accepted) => Some(accepted),
         Err(error) => {
@@ -173,13 +173,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_reads_no_more_is_left() {
+    async fn client_that_stops_reading_times_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut stream, _) = listener.accept().await.unwrap();
-        prepare(&stream, Duration::from_millis(500));
-        let answer = vec![0; 64 << 20];
-        let written = tokio::time::timeout(Duration::from_mins(1), stream.write_all(&answer)).await;
+        set_socket_options(&stream, Duration::from_millis(500));
+        let response = vec![0; 64 << 20];
+        let written =
+            tokio::time::timeout(Duration::from_mins(1), stream.write_all(&response)).await;
         let error = written.expect("the write must not wait for ever").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }

@@ -38,24 +38,24 @@ impl ReceivedFd {
 /// A connection that receives file descriptors.
 pub(super) struct FdStream {
     stream: UnixStream,
-    handed: ReceivedFd,
+    passed_fd: ReceivedFd,
 }
 
 impl FdStream {
     pub fn new(stream: UnixStream) -> (Self, ReceivedFd) {
-        let handed = ReceivedFd::default();
-        (Self { stream, handed: handed.clone() }, handed)
+        let passed_fd = ReceivedFd::default();
+        (Self { stream, passed_fd: passed_fd.clone() }, passed_fd)
     }
 
     /// Receives at most one descriptor; the kernel closes any that do not fit.
     fn receive(&self, bytes: &mut [u8]) -> io::Result<usize> {
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
-        let mut beside = RecvAncillaryBuffer::new(&mut space);
+        let mut ancillary = RecvAncillaryBuffer::new(&mut space);
         let flags = RecvFlags::CMSG_CLOEXEC;
-        let received = recvmsg(&self.stream, &mut [IoSliceMut::new(bytes)], &mut beside, flags)?;
-        for message in beside.drain() {
+        let received = recvmsg(&self.stream, &mut [IoSliceMut::new(bytes)], &mut ancillary, flags)?;
+        for message in ancillary.drain() {
             if let RecvAncillaryMessage::ScmRights(descriptors) = message {
-                descriptors.for_each(|descriptor| self.handed.put(descriptor));
+                descriptors.for_each(|descriptor| self.passed_fd.put(descriptor));
             }
         }
         Ok(received.bytes)
@@ -68,10 +68,10 @@ impl AsyncRead for FdStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let room = buffer.remaining().min(READ_MAX);
+        let capacity = buffer.remaining().min(READ_MAX);
         loop {
             ready!(self.stream.poll_read_ready(context))?;
-            let bytes = buffer.initialize_unfilled_to(room);
+            let bytes = buffer.initialize_unfilled_to(capacity);
             match self.stream.try_io(Interest::READABLE, || self.receive(bytes)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -31,7 +31,7 @@ pub struct Authority {
     pub fingerprint: String,
 }
 
-/// What the listeners need.
+/// The TLS setup of the listeners.
 #[derive(Clone, Default)]
 pub(super) struct Tls {
     pub acceptor: Option<TlsAcceptor>,
@@ -44,10 +44,10 @@ pub(super) fn setup(config: &ApiConfig, addresses: &[SocketAddr]) -> Result<Tls>
         return Ok(Tls::default());
     }
     if let Some(files) = &config.tls {
-        let (chain, key) = given(files)?;
+        let (chain, key) = load_files(files)?;
         return Ok(Tls { acceptor: Some(acceptor(chain, key)?), authority: None });
     }
-    let folder = if config.upwards.is_some() { "worker-tls" } else { "tls" };
+    let folder = if config.upstream.is_some() { "worker-tls" } else { "tls" };
     let ca = Ca::load_or_create(&config.data_dir.join(folder))?;
     let (chain, key) = issue(&ca, names::for_certificate(config, addresses))?;
     let authority = Authority { fingerprint: ca.fingerprint(), ca_pem: ca.pem().to_owned() };
@@ -56,7 +56,7 @@ pub(super) fn setup(config: &ApiConfig, addresses: &[SocketAddr]) -> Result<Tls>
 
 type Chain = Vec<CertificateDer<'static>>;
 
-fn given(files: &TlsFiles) -> Result<(Chain, PrivateKeyDer<'static>)> {
+fn load_files(files: &TlsFiles) -> Result<(Chain, PrivateKeyDer<'static>)> {
     let unreadable = |path: &Path, error: &dyn std::fmt::Display| {
         Error::invalid("tls", format!("{}: {error}", path.display()))
     };
@@ -72,7 +72,7 @@ fn acceptor(chain: Chain, key: PrivateKeyDer<'static>) -> Result<TlsAcceptor> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(|error| broken(&error))?
+        .map_err(|error| tls_error(&error))?
         .with_no_client_auth()
         .with_single_cert(chain, key)
         .map_err(|error| {
@@ -83,12 +83,12 @@ fn acceptor(chain: Chain, key: PrivateKeyDer<'static>) -> Result<TlsAcceptor> {
 }
 
 fn issue(ca: &Ca, names: Vec<String>) -> Result<(Chain, PrivateKeyDer<'static>)> {
-    let key = KeyPair::generate().map_err(|error| broken(&error))?;
+    let key = KeyPair::generate().map_err(|error| tls_error(&error))?;
     let signed = ca.issue(&key, names, Purpose::Server, CERT_LIFETIME)?;
     let private = PrivateKeyDer::try_from(key.serialize_der()).map_err(Error::internal)?;
     Ok((vec![signed], private))
 }
 
-fn broken(error: &dyn std::fmt::Display) -> Error {
+fn tls_error(error: &dyn std::fmt::Display) -> Error {
     Error::internal(format!("TLS: {error}"))
 }

@@ -28,7 +28,7 @@ pub(super) fn bind(data_dir: &Path, group: Option<&str>) -> Result<(PathBuf, Uni
     discard(&private).map_err(failed)?;
     DirBuilder::new().mode(0o700).create(&private).map_err(failed)?;
     let listener = listen(&private, group).map_err(failed)?;
-    open_way(data_dir, group).map_err(failed)?;
+    allow_traversal(data_dir, group).map_err(failed)?;
     fs::rename(private.join(NAME), &path).map_err(failed)?;
     discard(&private).map_err(failed)?;
     Ok((path, listener))
@@ -46,7 +46,7 @@ fn listen(private: &Path, group: Option<u32>) -> io::Result<UnixListener> {
 }
 
 /// Lets a group traverse the data directory to reach the socket, but not its subdirectories.
-fn open_way(data_dir: &Path, group: Option<u32>) -> io::Result<()> {
+fn allow_traversal(data_dir: &Path, group: Option<u32>) -> io::Result<()> {
     let Some(group) = group else { return Ok(()) };
     for entry in fs::read_dir(data_dir)? {
         let entry = entry?;
@@ -68,8 +68,8 @@ fn group_id(name: &str) -> Result<u32> {
     let line = found.and_then(|found| String::from_utf8(found.stdout).ok()).unwrap_or_default();
     line.split(':').nth(2).and_then(|number| number.parse().ok()).ok_or_else(|| {
         let message = format!(
-            "group \"{name}\" does not exist on this host: make it with `groupadd --system {name}`, \
-             or leave api.group out"
+            "group \"{name}\" does not exist on this host: create it with \
+             `groupadd --system {name}`, or unset api.group"
         );
         Error::invalid("api.group", message)
     })

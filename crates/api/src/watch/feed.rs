@@ -23,7 +23,7 @@ use crate::rest::events;
 use crate::route_table::Row;
 use crate::state::Api;
 
-/// What a feed follows.
+/// Selects the content of a feed.
 #[derive(Debug, Clone, Default)]
 pub struct FeedSpec {
     pub rows: Vec<Row>,
@@ -44,11 +44,11 @@ pub(super) struct Part {
 }
 
 /// Minimum interval between progress reports.
-const LIVE_PAUSE: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Feed {
     api: Arc<Api>,
-    sight: Option<Visibility>,
+    visibility: Option<Visibility>,
     parts: Vec<Part>,
     labels: Vec<(String, String)>,
     listing: Option<Listing>,
@@ -74,25 +74,26 @@ impl Feed {
             let error = Error::unavailable("this node has not yet reached the requested revision");
             return Err(error.hint("try again once there is a leader, or omit `from`").into());
         }
-        let at = api.store.snapshot();
-        let sight = Visibility::of(&at, caller);
-        let wanted = sight.iter().fold(wanted, narrowed);
+        let state = api.store.snapshot();
+        let visibility = Visibility::of(&state, caller);
+        let wanted = visibility.iter().fold(wanted, narrowed);
         let mut parts = Vec::new();
         for row in wanted.rows {
             let scope = match row.scope {
                 novacron_model::Scope::Cluster => None,
                 novacron_model::Scope::Project => {
-                    resource::scope_uid(&at, wanted.project.as_deref())?
+                    resource::scope_uid(&state, wanted.project.as_deref())?
                 }
             };
             parts.push(Part { row, prefix: row.ops.prefix(scope) });
         }
         // A revision that is still ahead means that the store was recreated. Tenant-owned kinds
         // cannot resume either: it is unknown who could see an object that has since been deleted.
-        let concerns = |part: &Part| sight.is_some() && OF_TENANTS.contains(&part.row.kind);
-        let anew = parts.iter().any(concerns);
-        let from = wanted.from.filter(|from| *from <= at.revision() && !anew);
-        let start = from.unwrap_or(at.revision());
+        let is_tenant_owned =
+            |part: &Part| visibility.is_some() && OF_TENANTS.contains(&part.row.kind);
+        let must_relist = parts.iter().any(is_tenant_owned);
+        let from = wanted.from.filter(|from| *from <= state.revision() && !must_relist);
+        let start = from.unwrap_or(state.revision());
         let objects = api.store.watch(selection(&parts, &wanted.labels), start);
         let stream = || Selection::Stream(event::STREAM.to_owned());
         let events = wanted.events.as_ref().map(|_| api.store.watch(stream(), start));
@@ -102,13 +103,13 @@ impl Feed {
         }
         Ok(Self {
             api: api.clone(),
-            sight,
+            visibility,
             parts,
             labels: wanted.labels,
-            listing: from.is_none().then(|| Listing::new(at.clone())),
+            listing: from.is_none().then(|| Listing::new(state.clone())),
             objects,
             events,
-            filter: wanted.events.unwrap_or_default().at(&at),
+            filter: wanted.events.unwrap_or_default().for_current_project(&state),
             live: wanted.live.then(|| api.gateway.live_changes()),
             live_due: None,
             queue,
@@ -120,8 +121,8 @@ impl Feed {
     /// The next notice; `None` once the store has shut down. Cancel-safe.
     pub async fn next(&mut self) -> Option<FeedItem> {
         loop {
-            if let Some(told) = self.queue.pop_front() {
-                return Some(told);
+            if let Some(item) = self.queue.pop_front() {
+                return Some(item);
             }
             if self.listing.is_some() {
                 self.list();
@@ -129,20 +130,22 @@ impl Feed {
             }
             tokio::select! {
                 changes = self.objects.next() => match changes? {
-                    Ok(changes) => self.changed(&changes),
-                    Err(Compacted { .. }) => self.start_over(),
+                    Ok(changes) => self.on_object_changes(&changes),
+                    Err(Compacted { .. }) => self.restart(),
                 },
                 entries = next_of(self.events.as_mut()) => match entries? {
-                    Ok(entries) => self.happened(&entries),
-                    Err(Compacted { .. }) => self.start_over(),
+                    Ok(entries) => self.queue_events(&entries),
+                    Err(Compacted { .. }) => self.restart(),
                 },
-                step = pace(self.live.as_mut(), self.live_due) => match step {
-                    Pace::Moved => self.live_due = Some(Instant::now() + LIVE_PAUSE),
-                    Pace::Due => {
-                        self.live_due = None;
-                        self.progressed();
+                step = next_progress_event(self.live.as_mut(), self.live_due) => match step {
+                    ProgressEvent::Changed => {
+                        self.live_due = Some(Instant::now() + PROGRESS_INTERVAL);
                     }
-                    Pace::Over => self.live = None,
+                    ProgressEvent::Due => {
+                        self.live_due = None;
+                        self.queue_progress();
+                    }
+                    ProgressEvent::Closed => self.live = None,
                 }
             }
         }
@@ -151,20 +154,20 @@ impl Feed {
     fn list(&mut self) {
         let Some(listing) = &mut self.listing else { return };
         if let Some(objects) = listing.step(&self.api, &self.parts, &self.labels) {
-            for (part, family, shown) in objects {
-                self.tell(part, family, shown, None);
+            for (part, object_key, rendered) in objects {
+                self.queue_object(part, object_key, rendered, None);
             }
             return;
         }
-        let revision = listing.at.revision();
+        let revision = listing.state.revision();
         self.listing = None;
         self.queue.push_back(FeedItem { notice: Notice::Synced { revision }, id: Some(revision) });
-        self.progressed();
+        self.queue_progress();
     }
 
-    fn start_over(&mut self) {
-        let at = self.api.store.snapshot();
-        let revision = at.revision();
+    fn restart(&mut self) {
+        let state = self.api.store.snapshot();
+        let revision = state.revision();
         self.objects = self.api.store.watch(selection(&self.parts, &self.labels), revision);
         if self.events.is_some() {
             let stream = Selection::Stream(event::STREAM.to_owned());
@@ -173,96 +176,107 @@ impl Feed {
         self.known.clear();
         self.running.clear();
         self.queue.push_back(FeedItem { notice: Notice::Reset, id: None });
-        self.listing = Some(Listing::new(at));
+        self.listing = Some(Listing::new(state));
     }
 
-    fn changed(&mut self, changes: &[Change]) {
-        let at = self.api.store.snapshot();
+    fn on_object_changes(&mut self, changes: &[Change]) {
+        let state = self.api.store.snapshot();
         for (index, change) in changes.iter().enumerate() {
             // A revision is safe to resume from only after the last change of its transaction.
             let more = changes.get(index + 1).map(Change::revision);
-            let whole = (more != Some(change.revision())).then(|| change.revision());
+            let complete = (more != Some(change.revision())).then(|| change.revision());
             let events_seen = self.events.as_ref().map(Watch::seen);
-            let id = whole.map(|revision| events_seen.map_or(revision, |seen| seen.min(revision)));
+            let id =
+                complete.map(|revision| events_seen.map_or(revision, |seen| seen.min(revision)));
             match change {
-                Change::Family { family, records, .. } => {
-                    self.object_records(&at, family.as_str(), records, id);
+                Change::Updated { key: object_key, records, .. } => {
+                    self.on_object_updated(&state, object_key.as_str(), records, id);
                 }
-                Change::Gone { family, .. } => self.gone(family.as_str(), id),
+                Change::Removed { key: object_key, .. } => {
+                    self.queue_removal(object_key.as_str(), id);
+                }
                 Change::Entry { .. } => {}
             }
         }
     }
 
-    fn object_records(
+    fn on_object_updated(
         &mut self,
-        at: &Snapshot,
-        family: &str,
+        state: &Snapshot,
+        object_key: &str,
         records: &[Record],
         id: Option<Revision>,
     ) {
-        let Some(part) = self.part_of(family) else { return };
-        let own = records.iter().find(|record| record.key.section().is_none());
-        if !own.is_some_and(|own| list::carries(own, &self.labels)) {
-            return self.gone(family, id);
+        let Some(part) = self.part_of(object_key) else { return };
+        let spec_record = records.iter().find(|record| record.key.section().is_none());
+        if !spec_record.is_some_and(|spec_record| list::has_labels(spec_record, &self.labels)) {
+            return self.queue_removal(object_key, id);
         }
         let records: Vec<&Record> = records.iter().collect();
-        match self.parts[part].row.ops.show(&self.api, at, &records) {
-            Ok(Some(shown)) => self.tell(part, family.to_owned(), shown, id),
-            Ok(None) => self.gone(family, id),
-            Err(refusal) => tracing::warn!(error = %refusal.error, "object left out of a watch"),
+        match self.parts[part].row.ops.show(&self.api, state, &records) {
+            Ok(Some(rendered)) => self.queue_object(part, object_key.to_owned(), rendered, id),
+            Ok(None) => self.queue_removal(object_key, id),
+            Err(api_error) => {
+                tracing::warn!(error = %api_error.error, "object left out of a watch");
+            }
         }
     }
 
-    fn tell(&mut self, part: usize, family: String, shown: RenderedObject, id: Option<Revision>) {
+    fn queue_object(
+        &mut self,
+        part: usize,
+        object_key: String,
+        rendered: RenderedObject,
+        id: Option<Revision>,
+    ) {
         let row = self.parts[part].row;
-        let Some(shown) = self.seen(&row, shown) else {
-            if self.known.contains_key(&family) {
-                self.gone(&family, id);
+        let Some(rendered) = self.visible_object(&row, rendered) else {
+            if self.known.contains_key(&object_key) {
+                self.queue_removal(&object_key, id);
             }
             return;
         };
         if row.kind == Task::KIND && self.live.is_some() {
-            let task = shown.value().unwrap_or_default();
-            let over = !task["status"]["outcome"].is_null();
+            let task = rendered.value().unwrap_or_default();
+            let finished = !task["status"]["outcome"].is_null();
             let spec = serde_json::from_value(task["spec"].clone()).ok();
-            match spec.filter(|_| !over) {
+            match spec.filter(|_| !finished) {
                 Some(spec) => {
                     let last = task["status"]["live"].clone();
-                    self.running.insert(shown.meta.name.clone(), (spec, last));
+                    self.running.insert(rendered.meta.name.clone(), (spec, last));
                 }
                 None => {
-                    self.running.remove(&shown.meta.name);
+                    self.running.remove(&rendered.meta.name);
                 }
             }
         }
-        self.known.insert(family, shown.meta.uid);
-        let notice = Notice::Object { kind: row.kind, object: shown };
+        self.known.insert(object_key, rendered.meta.uid);
+        let notice = Notice::Object { kind: row.kind, object: rendered };
         self.queue.push_back(FeedItem { notice, id });
     }
 
     /// The object redacted for the watcher; `None` if it is not visible.
-    fn seen(&self, row: &Row, shown: RenderedObject) -> Option<RenderedObject> {
-        let Some(sight) = &self.sight else { return Some(shown) };
-        let at = self.api.store.snapshot();
-        let seen = sight.sees(&at, row.kind, &shown.meta.name, shown.json.get());
-        seen.then(|| sight.redact(row.kind, shown).ok()).flatten()
+    fn visible_object(&self, row: &Row, rendered: RenderedObject) -> Option<RenderedObject> {
+        let Some(visibility) = &self.visibility else { return Some(rendered) };
+        let state = self.api.store.snapshot();
+        let visible = visibility.sees(&state, row.kind, &rendered.meta.name, rendered.json.get());
+        visible.then(|| visibility.redact(row.kind, rendered).ok()).flatten()
     }
 
-    fn gone(&mut self, family: &str, id: Option<Revision>) {
-        let Some(part) = self.part_of(family) else { return };
-        let uid = self.known.remove(family);
+    fn queue_removal(&mut self, object_key: &str, id: Option<Revision>) {
+        let Some(part) = self.part_of(object_key) else { return };
+        let uid = self.known.remove(object_key);
         let concerned = uid.is_some() || !OF_TENANTS.contains(&self.parts[part].row.kind);
-        if self.sight.is_some() && !concerned {
+        if self.visibility.is_some() && !concerned {
             return;
         }
-        let name = family[self.parts[part].prefix.len()..].to_owned();
+        let name = object_key[self.parts[part].prefix.len()..].to_owned();
         self.running.remove(&name);
         let notice = Notice::Gone { kind: self.parts[part].row.kind, name, uid };
         self.queue.push_back(FeedItem { notice, id });
     }
 
-    fn happened(&mut self, entries: &[Change]) {
+    fn queue_events(&mut self, entries: &[Change]) {
         for entry in entries {
             if let Change::Entry { entry, .. } = entry
                 && let Some(event) = events::read(entry)
@@ -274,28 +288,28 @@ impl Feed {
         }
     }
 
-    fn progressed(&mut self) {
-        for (task, (spec, told)) in &mut self.running {
+    fn queue_progress(&mut self) {
+        for (task, (spec, last_sent)) in &mut self.running {
             let live = resource::live(&self.api, spec);
             let live = live.and_then(|live| serde_json::to_value(live).ok()).unwrap_or_default();
-            if !live.is_null() && live != *told {
-                told.clone_from(&live);
+            if !live.is_null() && live != *last_sent {
+                last_sent.clone_from(&live);
                 let notice = Notice::Live { task: task.clone(), live };
                 self.queue.push_back(FeedItem { notice, id: None });
             }
         }
     }
 
-    fn part_of(&self, family: &str) -> Option<usize> {
-        self.parts.iter().position(|part| family.starts_with(&part.prefix))
+    fn part_of(&self, object_key: &str) -> Option<usize> {
+        self.parts.iter().position(|part| object_key.starts_with(&part.prefix))
     }
 }
 
 /// Removes the kinds and events that the caller may not read.
-fn narrowed(mut wanted: FeedSpec, sight: &Visibility) -> FeedSpec {
+fn narrowed(mut wanted: FeedSpec, visibility: &Visibility) -> FeedSpec {
     let project = wanted.project.as_deref();
-    wanted.rows.retain(|row| sight.reads(row, project));
-    wanted.events = wanted.events.and_then(|filter| sight.can_see_event(filter));
+    wanted.rows.retain(|row| visibility.reads(row, project));
+    wanted.events = wanted.events.and_then(|filter| visibility.can_see_event(filter));
     wanted
 }
 
@@ -320,22 +334,27 @@ async fn next_of(watch: Option<&mut Watch>) -> Option<Result<Vec<Change>, Compac
     }
 }
 
-enum Pace {
+enum ProgressEvent {
     /// Progress changed; it is reported after a pause.
-    Moved,
+    Changed,
     /// The pause is over.
     Due,
     /// No more progress will come.
-    Over,
+    Closed,
 }
 
-async fn pace(live: Option<&mut watch::Receiver<u64>>, due: Option<Instant>) -> Pace {
+async fn next_progress_event(
+    live: Option<&mut watch::Receiver<u64>>,
+    due: Option<Instant>,
+) -> ProgressEvent {
     match (due, live) {
         (Some(due), _) => {
             tokio::time::sleep_until(due).await;
-            Pace::Due
+            ProgressEvent::Due
         }
-        (None, Some(live)) => live.changed().await.map_or(Pace::Over, |()| Pace::Moved),
+        (None, Some(live)) => {
+            live.changed().await.map_or(ProgressEvent::Closed, |()| ProgressEvent::Changed)
+        }
         (None, None) => std::future::pending().await,
     }
 }

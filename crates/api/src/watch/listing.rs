@@ -5,15 +5,15 @@ use novacron_store::Snapshot;
 
 use super::feed::Part;
 use crate::resource::RenderedObject;
-use crate::resource::list::carries;
+use crate::resource::list::has_labels;
 use crate::state::Api;
 
 /// How many objects are read at a time.
-const STEP: usize = 128;
+const BATCH: usize = 128;
 
-/// Walks through all objects of some kinds.
+/// Iterates over all objects of some kinds.
 pub(super) struct Listing {
-    pub at: Snapshot,
+    pub state: Snapshot,
     /// Index into the parts.
     part: usize,
     /// The last key read; empty at the start of a part.
@@ -21,8 +21,8 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    pub fn new(at: Snapshot) -> Self {
-        Self { at, part: 0, after: String::new() }
+    pub fn new(state: Snapshot) -> Self {
+        Self { state, part: 0, after: String::new() }
     }
 
     /// The next objects with their keys; `None` when all have been read.
@@ -33,36 +33,44 @@ impl Listing {
         labels: &[(String, String)],
     ) -> Option<Vec<(usize, String, RenderedObject)>> {
         let part = parts.get(self.part)?;
-        let families = self.families(part, labels);
-        match families.last() {
-            Some(last) if families.len() == STEP => self.after.clone_from(last),
+        let object_keys = self.object_keys(part, labels);
+        match object_keys.last() {
+            Some(last) if object_keys.len() == BATCH => self.after.clone_from(last),
             _ => {
                 self.part += 1;
                 self.after.clear();
             }
         }
-        let index = parts.iter().position(|each| each.prefix == part.prefix)?;
-        let show = |family: String| {
-            let shown =
-                part.row.ops.show(api, &self.at, &self.at.object_records(&family)).ok().flatten();
-            shown.map(|shown| (index, family, shown))
+        let index = parts.iter().position(|other| other.prefix == part.prefix)?;
+        let show = |object_key: String| {
+            let rendered = part
+                .row
+                .ops
+                .show(api, &self.state, &self.state.object_records(&object_key))
+                .ok()
+                .flatten();
+            rendered.map(|rendered| (index, object_key, rendered))
         };
-        Some(families.into_iter().filter_map(show).collect())
+        Some(object_keys.into_iter().filter_map(show).collect())
     }
 
-    fn families(&self, part: &Part, labels: &[(String, String)]) -> Vec<String> {
-        let behind =
+    fn object_keys(&self, part: &Part, labels: &[(String, String)]) -> Vec<String> {
+        let start =
             if self.after.is_empty() { part.prefix.clone() } else { format!("{}$", self.after) };
         let Some((name, value)) = labels.first() else {
-            let records = self.at.scan(&part.prefix, &behind);
-            let own = records.filter(|record| record.key.section().is_none());
-            return own.take(STEP).map(|record| record.key.to_string()).collect();
+            let records = self.state.scan(&part.prefix, &start);
+            let spec_records = records.filter(|record| record.key.section().is_none());
+            return spec_records.take(BATCH).map(|record| record.key.to_string()).collect();
         };
         let label = key::label_index(name);
-        let keys = self.at.index_keys(&label, value, &behind);
+        let keys = self.state.index_keys(&label, value, &start);
         keys.take_while(|key| key.as_str().starts_with(&part.prefix))
-            .filter(|key| self.at.get(key.as_str()).is_some_and(|own| carries(own, labels)))
-            .take(STEP)
+            .filter(|key| {
+                self.state
+                    .get(key.as_str())
+                    .is_some_and(|spec_record| has_labels(spec_record, labels))
+            })
+            .take(BATCH)
             .map(ToString::to_string)
             .collect()
     }

@@ -34,21 +34,22 @@ pub fn respond(
     form: Form,
     project: Option<String>,
 ) -> Response {
-    let told = futures::stream::unfold(feed, |mut feed| async {
-        let told = feed.next().await?;
-        Some((told, feed))
+    let items = futures::stream::unfold(feed, |mut feed| async {
+        let item = feed.next().await?;
+        Some((item, feed))
     });
-    let lines = told.map(move |told| Ok::<_, Infallible>(line(told, &form, project.as_deref())));
+    let events =
+        items.map(move |item| Ok::<_, Infallible>(to_event(item, &form, project.as_deref())));
     let ended = Box::pin(stream_expiry::ended(api, caller));
-    Sse::new(lines.take_until(ended))
+    Sse::new(events.take_until(ended))
         .keep_alive(KeepAlive::new().interval(KEEP_ALIVE))
         .into_response()
 }
 
-fn line(told: FeedItem, form: &Form, project: Option<&str>) -> Event {
-    let (name, data) = parts(told.notice, form, project);
+fn to_event(item: FeedItem, form: &Form, project: Option<&str>) -> Event {
+    let (name, data) = parts(item.notice, form, project);
     let event = Event::default().event(name).data(data);
-    match told.id {
+    match item.id {
         Some(id) => event.id(id.to_string()),
         None => event,
     }

@@ -1,4 +1,4 @@
-//! The state as a file.
+//! State backups.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::harness::Server;
 const BACKUP: &str = "/v1/system/backup";
 
 #[tokio::test]
-async fn the_state_is_sent_to_those_who_may_do_anything_and_to_no_cache() {
+async fn backup_requires_authentication_and_is_not_cached() {
     let server = Server::start_with(|config| {
         config.backup = Arc::new(|| {
             let pieces = ["one, ", "two"].map(|piece| Ok(Bytes::from(piece)));
@@ -21,12 +21,12 @@ async fn the_state_is_sent_to_those_who_may_do_anything_and_to_no_cache() {
         });
     })
     .await;
-    let stranger = server.anonymous(Method::GET, BACKUP).send().await.unwrap();
-    assert_eq!(stranger.status(), StatusCode::UNAUTHORIZED);
-    let answer = server.request(Method::GET, BACKUP).send().await.unwrap();
-    assert_eq!(answer.status(), StatusCode::OK);
-    assert_eq!(answer.headers()["cache-control"], "no-store");
-    assert_eq!(answer.text().await.unwrap(), "one, two");
+    let unauthorized = server.anonymous(Method::GET, BACKUP).send().await.unwrap();
+    assert_eq!(unauthorized.status(), StatusCode::UNAUTHORIZED);
+    let reply = server.request(Method::GET, BACKUP).send().await.unwrap();
+    assert_eq!(reply.status(), StatusCode::OK);
+    assert_eq!(reply.headers()["cache-control"], "no-store");
+    assert_eq!(reply.text().await.unwrap(), "one, two");
 
     let query = json!({ "query": "{ system { backupUrl } }" });
     let shown = server.post("/graphql", query).await.expect(StatusCode::OK);
@@ -34,7 +34,7 @@ async fn the_state_is_sent_to_those_who_may_do_anything_and_to_no_cache() {
 }
 
 #[tokio::test]
-async fn a_backup_that_fails_on_the_way_is_not_taken_for_whole() {
+async fn backup_that_fails_midway_fails_the_download() {
     let server = Server::start_with(|config| {
         config.backup = Arc::new(|| {
             let pieces = [Ok(Bytes::from("half")), Err(Error::unavailable("the disk is gone"))];
@@ -42,9 +42,9 @@ async fn a_backup_that_fails_on_the_way_is_not_taken_for_whole() {
         });
     })
     .await;
-    let answer = server.request(Method::GET, BACKUP).send().await;
-    let read = match answer {
-        Ok(answer) => answer.bytes().await,
+    let reply = server.request(Method::GET, BACKUP).send().await;
+    let read = match reply {
+        Ok(reply) => reply.bytes().await,
         Err(error) => Err(error),
     };
     assert!(read.is_err(), "{read:?}");

@@ -1,17 +1,22 @@
-//! Bad input: each refusal is a problem that names what is wrong, and nothing has changed.
+//! Invalid input: each error names the problem, and nothing is changed.
 
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, NETWORKS, Server, VMS};
+use crate::harness::{ApiResponse, NETWORKS, Server, VMS};
 
-async fn raw(server: &Server, path: &str, media: &str, body: impl Into<reqwest::Body>) -> Answer {
+async fn raw(
+    server: &Server,
+    path: &str,
+    media: &str,
+    body: impl Into<reqwest::Body>,
+) -> ApiResponse {
     let request = server.request(Method::POST, path).header("content-type", media).body(body);
-    Answer::of(request.send().await.unwrap()).await
+    ApiResponse::of(request.send().await.unwrap()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bodies_that_are_no_json_are_refused() {
+async fn non_json_bodies_are_rejected() {
     let server = Server::start().await;
     let before = server.store.snapshot_revision();
     let json = "application/json";
@@ -73,15 +78,15 @@ async fn huge_and_deep_bodies_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn path_tricks_find_nothing() {
+async fn path_traversal_is_rejected() {
     let server = Server::start().await;
     let names = ["..%2f..%2fetc", "%2e%2e", "a%00b", "%ff", "a%23runtime", "Web", "a%2Fb", "-a"];
     for name in names {
-        let answer = server.get(&format!("{VMS}/{name}")).await;
-        assert!([400, 404].contains(&answer.status.as_u16()), "{name}: {}", answer.status);
-        assert_eq!(answer.header("content-type"), "application/problem+json", "{name}");
-        let answer = server.get(&format!("/v1/projects/{name}/vms")).await;
-        assert!([400, 404].contains(&answer.status.as_u16()), "{name}: {}", answer.status);
+        let reply = server.get(&format!("{VMS}/{name}")).await;
+        assert!([400, 404].contains(&reply.status.as_u16()), "{name}: {}", reply.status);
+        assert_eq!(reply.header("content-type"), "application/problem+json", "{name}");
+        let reply = server.get(&format!("/v1/projects/{name}/vms")).await;
+        assert!([400, 404].contains(&reply.status.as_u16()), "{name}: {}", reply.status);
     }
     server.get("/v1/projects/default/vms/a/b/c").await.problem(404, "");
     server.get("/v1/nothing").await.problem(404, "");
@@ -89,7 +94,7 @@ async fn path_tricks_find_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_methods_say_which_are_right() {
+async fn wrong_method_returns_the_allowed_methods() {
     let server = Server::start().await;
     for (path, allowed) in [
         (VMS, vec!["GET", "HEAD", "POST"]),
@@ -97,9 +102,9 @@ async fn wrong_methods_say_which_are_right() {
         ("/v1/nodes", vec!["GET", "HEAD"]),
         ("/v1/nodes/n1", vec!["GET", "HEAD", "PATCH"]),
     ] {
-        let answer = Answer::of(server.request(Method::PUT, path).send().await.unwrap()).await;
-        answer.problem(405, "");
-        let mut allow: Vec<&str> = answer.header("allow").split(',').map(str::trim).collect();
+        let reply = ApiResponse::of(server.request(Method::PUT, path).send().await.unwrap()).await;
+        reply.problem(405, "");
+        let mut allow: Vec<&str> = reply.header("allow").split(',').map(str::trim).collect();
         allow.sort_unstable();
         assert_eq!(allow, allowed, "{path}");
     }
@@ -125,7 +130,7 @@ async fn wrong_parameters_are_named() {
     }
     server.get(&format!("{NETWORKS}?page_token=x")).await.problem(422, "page_token");
     let picky = server.request(Method::GET, NETWORKS).header("accept", "image/png");
-    Answer::of(picky.send().await.unwrap()).await.problem(406, "Accept");
+    ApiResponse::of(picky.send().await.unwrap()).await.problem(406, "Accept");
 }
 
 trait Revision {

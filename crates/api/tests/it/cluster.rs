@@ -1,4 +1,4 @@
-//! Membership: the view of the cluster, members and their roles, tokens that let nodes join.
+//! Membership: cluster status, member roles and join tokens.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,20 +13,20 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::harness::{Answer, Server};
+use crate::harness::{ApiResponse, Server};
 
 const TOKENS: &str = "/v1/join-tokens";
 
-/// A node that can be reached where others cannot.
+/// A two-voter cluster that only has a loopback join address.
 #[derive(Default)]
-struct Meeting {
-    asked: Mutex<Vec<bool>>,
-    /// Nobody leads.
-    lost: AtomicBool,
+struct FakeCluster {
+    invites: Mutex<Vec<bool>>,
+    /// The cluster has no leader.
+    no_leader: AtomicBool,
 }
 
 #[async_trait]
-impl Cluster for Meeting {
+impl Cluster for FakeCluster {
     async fn view(&self) -> ClusterView {
         let member = |(name, number): (&str, u64)| MemberView {
             name: name.into(),
@@ -41,43 +41,44 @@ impl Cluster for Meeting {
     }
 
     async fn invite(&self, loopback: bool) -> Result<Invite> {
-        self.asked.lock().unwrap().push(loopback);
+        self.invites.lock().unwrap().push(loopback);
         if !loopback {
-            let error = Error::conflict("127.0.0.1 leads to this machine only");
+            let error = Error::conflict("127.0.0.1 is a loopback address");
             return Err(error.at("spec.loopback").hint("pass --loopback"));
         }
         Ok(Invite { address: "127.0.0.1:7601".into(), fingerprint: "AB".repeat(32) })
     }
 
     async fn catch_up(&self) -> bool {
-        !self.lost.load(Ordering::Relaxed)
+        !self.no_leader.load(Ordering::Relaxed)
     }
 }
 
-async fn meeting() -> (Server, Arc<Meeting>) {
-    let cluster = Arc::new(Meeting::default());
+async fn server_with_cluster() -> (Server, Arc<FakeCluster>) {
+    let cluster = Arc::new(FakeCluster::default());
     let given = cluster.clone();
     (Server::start_with(|config| config.cluster = given).await, cluster)
 }
 
-/// Makes the members `a` and `b` known, each with its node.
+/// Registers the members `a` and `b` with their nodes.
 async fn two_members(server: &Server) {
     for (name, number) in [("a", 1), ("b", 2)] {
         server.register(name).await;
-        let (at, uid, name) = (server.store.snapshot(), Uuid::now_v7(), Name::new(name).unwrap());
+        let (state, uid, name) =
+            (server.store.snapshot(), Uuid::now_v7(), Name::new(name).unwrap());
         let address = format!("10.0.0.{number}:7601");
         let txn = if number == 1 {
-            member::register(&at, Time(0), uid, &name, number, &address).unwrap()
+            member::register(&state, Time(0), uid, &name, number, &address).unwrap()
         } else {
-            beside(&at, &name)
+            second_member(&state, &name)
         };
         server.store.commit(txn).await.unwrap();
     }
 }
 
-/// A further member, as if it had joined.
-fn beside(at: &novacron_store::Snapshot, name: &Name) -> novacron_store::Txn {
-    let record = at.get("member/-/a").unwrap().value.get();
+/// Adds a second member, as if it had joined.
+fn second_member(state: &novacron_store::Snapshot, name: &Name) -> novacron_store::Txn {
+    let record = state.get("member/-/a").unwrap().value.get();
     let mut record: Value = serde_json::from_str(record).unwrap();
     record["meta"]["name"] = name.as_str().into();
     record["meta"]["uid"] = Uuid::now_v7().to_string().into();
@@ -93,7 +94,7 @@ fn draft(name: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_is_alone_says_so() {
+async fn standalone_server_reports_one_member_and_issues_no_join_tokens() {
     let server = Server::start().await;
     let view = server.get("/v1/cluster").await.expect(StatusCode::OK);
     let summary = "one node; add two more (or one and a witness) to survive the loss of one";
@@ -104,25 +105,25 @@ async fn a_server_that_is_alone_says_so() {
     assert_eq!(view, expected);
     server.post(TOKENS, draft("a")).await.problem(501, "");
     let tokens = server.get(TOKENS).await.expect(StatusCode::OK);
-    assert_eq!(tokens["items"], json!([]), "none is made that leads nowhere");
+    assert_eq!(tokens["items"], json!([]), "no unusable token is created");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_join_token_leads_to_the_cluster() {
-    let (server, cluster) = meeting().await;
+async fn join_token_contains_address_and_fingerprint() {
+    let (server, cluster) = server_with_cluster().await;
     let refused = server.post(TOKENS, json!({ "meta": { "name": "a" }, "spec": {} })).await;
     refused.problem(409, "spec.loopback");
-    let made = server.post(TOKENS, draft("a")).await;
-    assert_eq!(made.header("location"), format!("{TOKENS}/a"));
-    let made = made.expect(StatusCode::CREATED);
-    assert_eq!(*cluster.asked.lock().unwrap(), [false, true]);
-    let invitation: JoinString = made["secret"].as_str().unwrap().parse().unwrap();
-    assert_eq!(invitation.address, "127.0.0.1:7601");
-    assert_eq!(invitation.fingerprint, "ab".repeat(32));
-    assert!(made["spec"]["expires"].is_string(), "an hour from now");
+    let created = server.post(TOKENS, draft("a")).await;
+    assert_eq!(created.header("location"), format!("{TOKENS}/a"));
+    let created = created.expect(StatusCode::CREATED);
+    assert_eq!(*cluster.invites.lock().unwrap(), [false, true]);
+    let join_string: JoinString = created["secret"].as_str().unwrap().parse().unwrap();
+    assert_eq!(join_string.address, "127.0.0.1:7601");
+    assert_eq!(join_string.fingerprint, "ab".repeat(32));
+    assert!(created["spec"]["expires"].is_string(), "an hour from now");
     let shown = server.get(&format!("{TOKENS}/a")).await.expect(StatusCode::OK);
     assert_eq!(shown["spec"]["role"], "witness");
-    assert!(!shown.to_string().contains(&invitation.secret), "it was shown once");
+    assert!(!shown.to_string().contains(&join_string.secret), "it was shown once");
     server.post(TOKENS, draft("a")).await.problem(409, "meta.name");
     let long = json!({ "meta": { "name": "b" },
         "spec": { "loopback": true, "expires": "2999-01-01T00:00:00Z" } });
@@ -132,13 +133,13 @@ async fn a_join_token_leads_to_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_token_is_not_shown_again_for_its_key() {
-    let (server, _) = meeting().await;
-    let ask = async || {
+    let (server, _) = server_with_cluster().await;
+    let send = async || {
         let request = server.request(Method::POST, TOKENS).header("idempotency-key", "k");
-        Answer::of(request.json(&draft("a")).send().await.unwrap()).await
+        ApiResponse::of(request.json(&draft("a")).send().await.unwrap()).await
     };
-    ask().await.expect(StatusCode::CREATED);
-    let again = ask().await;
+    send().await.expect(StatusCode::CREATED);
+    let again = send().await;
     again.problem(409, "");
     assert!(again.body["detail"].as_str().unwrap().contains("shown once"), "{}", again.body);
 }
@@ -175,43 +176,47 @@ async fn members_are_promoted_demoted_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn graphql_tells_and_does_the_same() {
-    let (server, _) = meeting().await;
+async fn graphql_manages_members_like_rest() {
+    let (server, _) = server_with_cluster().await;
     two_members(&server).await;
     let data = async |query: &str| {
-        let answer = server.post("/graphql", json!({ "query": query })).await;
-        let answer = answer.expect(StatusCode::OK);
-        assert_eq!(answer.get("errors"), None, "{answer}");
-        answer["data"].clone()
+        let reply = server.post("/graphql", json!({ "query": query })).await;
+        let reply = reply.expect(StatusCode::OK);
+        assert_eq!(reply.get("errors"), None, "{reply}");
+        reply["data"].clone()
     };
-    let told = data("{ cluster { id term leader voters tolerates summary members { name role voter reachable lag } } }").await;
+    let result = data(
+        "{ cluster { id term leader voters tolerates summary
+           members { name role voter reachable lag } } }",
+    )
+    .await;
     let rest = server.get("/v1/cluster").await.expect(StatusCode::OK);
-    let cluster = &told["cluster"];
+    let cluster = &result["cluster"];
     for field in ["id", "term", "leader", "voters", "tolerates", "summary"] {
         assert_eq!(cluster[field], rest[field], "{field}");
     }
     assert_eq!(cluster["members"][0]["lag"], Value::Null);
     assert_eq!(cluster["members"][1]["lag"], 7);
-    let made = data(
+    let created = data(
         "mutation { createJoinToken(input: { meta: { name: \"t\" }, spec: { role: worker, loopback: true } })
             { object { secret spec { role expires } } } }",
     )
     .await;
-    let secret = made["createJoinToken"]["object"]["secret"].as_str().unwrap();
+    let secret = created["createJoinToken"]["object"]["secret"].as_str().unwrap();
     assert!(secret.parse::<JoinString>().is_ok());
-    let told = data(
+    let result = data(
         "{ joinTokens { items { meta { name } status { used { member } } } } members { items { meta { name } spec { number role } } } }",
     )
     .await;
-    assert_eq!(told["joinTokens"]["items"][0]["meta"]["name"], "t");
-    assert_eq!(told["members"]["items"][1]["spec"], json!({ "number": 2, "role": "auto" }));
+    assert_eq!(result["joinTokens"]["items"][0]["meta"]["name"], "t");
+    assert_eq!(result["members"]["items"][1]["spec"], json!({ "number": 2, "role": "auto" }));
     let done = data("mutation { demoteMember(name: \"b\") { spec { role } } deleteMember(name: \"b\") { meta { name } } deleteJoinToken(name: \"t\") { meta { name } } }").await;
     assert_eq!(done["demoteMember"]["spec"]["role"], "worker");
     assert_eq!(done["deleteMember"], Value::Null);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_is_given_its_zone() {
+async fn node_zone_is_set_and_cleared() {
     let server = Server::start().await;
     server.register("a").await;
     let patch = |zone: Value| json!({ "spec": { "zone": zone } });
@@ -223,23 +228,23 @@ async fn a_node_is_given_its_zone() {
 }
 
 #[tokio::test]
-async fn a_consistent_read_is_refused_where_nobody_knows_the_newest_state() {
-    let (server, cluster) = meeting().await;
-    for lost in [false, true] {
-        cluster.lost.store(lost, Ordering::Relaxed);
+async fn consistent_read_fails_without_a_leader() {
+    let (server, cluster) = server_with_cluster().await;
+    for no_leader in [false, true] {
+        cluster.no_leader.store(no_leader, Ordering::Relaxed);
         for path in ["/v1/projects", "/v1/projects/default", "/v1/events"] {
             let read = async |query: &str| server.get(&format!("{path}{query}")).await.status;
             assert_eq!(read("").await, StatusCode::OK, "{path}");
             assert_eq!(read("?consistent=false").await, StatusCode::OK, "{path}");
-            let wanted = if lost { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+            let wanted = if no_leader { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
             assert_eq!(read("?consistent=true").await, wanted, "{path}");
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_is_activated_when_the_last_member_knows_it() {
-    let (server, _cluster) = meeting().await;
+async fn version_is_activated_once_all_members_support_it() {
+    let (server, _cluster) = server_with_cluster().await;
     two_members(&server).await;
     let upgrade = async |name: &str| {
         let txn = member::version::report_version(

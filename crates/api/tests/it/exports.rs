@@ -1,9 +1,9 @@
-//! Exports: files that stream out, and who may have them.
+//! Volume and VM exports, and their authentication.
 
 use reqwest::{Method, StatusCode};
 use serde_json::json;
 
-use crate::harness::{Answer, Server, VMS};
+use crate::harness::{ApiResponse, Server, VMS};
 
 const VOLUMES: &str = "/v1/projects/default/volumes";
 
@@ -43,13 +43,13 @@ async fn a_volume_is_exported_as_a_file_with_a_name() {
     server.get(&format!("{vm}?format=qcow2")).await.problem(400, "format");
     server.get(&format!("{VMS}/absent/export")).await.problem(404, "");
     let bare = server.anonymous(Method::GET, &vm).send().await.unwrap();
-    Answer::of(bare).await.problem(401, "");
+    ApiResponse::of(bare).await.problem(401, "");
     server.get(&format!("{VOLUMES}/absent/export")).await.problem(404, "");
     let bare = server.anonymous(Method::GET, &path).send().await.unwrap();
-    Answer::of(bare).await.problem(401, "");
+    ApiResponse::of(bare).await.problem(401, "");
 
     let query =
         json!({ "query": "{ volume(project: \"default\", name: \"data\") { exportUrl } }" });
-    let answer = server.post("/graphql", query).await.expect(StatusCode::OK);
-    assert_eq!(answer["data"]["volume"]["exportUrl"], path, "{answer}");
+    let reply = server.post("/graphql", query).await.expect(StatusCode::OK);
+    assert_eq!(reply["data"]["volume"]["exportUrl"], path, "{reply}");
 }

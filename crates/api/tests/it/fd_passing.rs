@@ -1,4 +1,4 @@
-//! Open files that clients hand over on the unix socket.
+//! File descriptors that clients pass over the unix socket.
 
 use std::fs::File;
 use std::io::{IoSlice, Read, Write};
@@ -11,16 +11,16 @@ use reqwest::Method;
 use rustix::cmsg_space;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 
-use crate::harness::{Answer, Server};
+use crate::harness::{ApiResponse, Server};
 
 const IMAGES: &str = "/v1/projects/default/images";
 
-struct Scene {
+struct Fixture {
     server: Server,
     file: PathBuf,
 }
 
-impl Scene {
+impl Fixture {
     /// A file with content, and an image that waits for it.
     async fn new() -> Self {
         let server = Server::start().await;
@@ -42,21 +42,21 @@ impl Scene {
         File::open(&self.file).unwrap()
     }
 
-    /// How many descriptors of this process lead to the file. Server and client are in one.
-    fn held(&self) -> usize {
+    /// Counts this process's descriptors for the file; server and client share the process.
+    fn open_count(&self) -> usize {
         let links = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
         links.filter(|link| std::fs::read_link(link.path()).is_ok_and(|to| to == self.file)).count()
     }
 }
 
-/// Names an open file as the image's content.
+/// Uploads the image by passing file descriptors.
 async fn put(stream: UnixStream, from: &str, files: Vec<File>) -> (UnixStream, String) {
     let head = format!("Content-Length: 0\r\nUpload-From: {from}");
-    ask(stream, format!("PUT {IMAGES}/mine/content"), head, files).await
+    send_request(stream, format!("PUT {IMAGES}/mine/content"), head, files).await
 }
 
-/// Sends a request with these files beside it; returns the answer.
-async fn ask(
+/// Sends a request with these file descriptors and returns the response.
+async fn send_request(
     mut stream: UnixStream,
     line: String,
     head: String,
@@ -65,76 +65,77 @@ async fn ask(
     tokio::task::spawn_blocking(move || {
         let request = format!("{line} HTTP/1.1\r\nHost: localhost\r\n{head}\r\n\r\n");
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(3))];
-        let mut beside = SendAncillaryBuffer::new(&mut space);
+        let mut ancillary = SendAncillaryBuffer::new(&mut space);
         let descriptors: Vec<_> = files.iter().map(AsFd::as_fd).collect();
         if !descriptors.is_empty() {
-            assert!(beside.push(SendAncillaryMessage::ScmRights(&descriptors)));
+            assert!(ancillary.push(SendAncillaryMessage::ScmRights(&descriptors)));
         }
         let bytes = [IoSlice::new(request.as_bytes())];
-        let sent = sendmsg(&stream, &bytes, &mut beside, SendFlags::empty()).unwrap();
+        let sent = sendmsg(&stream, &bytes, &mut ancillary, SendFlags::empty()).unwrap();
         stream.write_all(&request.as_bytes()[sent..]).unwrap();
-        let mut answer = String::new();
-        // An object in JSON is the end of each answer.
-        while !answer.ends_with('}') {
+        let mut reply = String::new();
+        // Each response ends with a JSON object.
+        while !reply.ends_with('}') {
             let mut bytes = [0; 4096];
             let length = stream.read(&mut bytes).unwrap();
-            assert!(length > 0, "{answer}");
-            answer += str::from_utf8(&bytes[..length]).unwrap();
+            assert!(length > 0, "{reply}");
+            reply += str::from_utf8(&bytes[..length]).unwrap();
         }
-        (stream, answer)
+        (stream, reply)
     })
     .await
     .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_is_taken_once() {
-    let scene = Scene::new().await;
-    let (stream, answer) = put(scene.connect(), "descriptor", vec![scene.open()]).await;
-    assert!(answer.contains(" 202 ") && answer.contains("import"), "{answer}");
-    assert_eq!(scene.uploaded(), b"content");
-    let (stream, answer) = put(stream, "descriptor", vec![]).await;
-    assert!(answer.contains(" 422 ") && answer.contains("no open file came"), "{answer}");
+async fn passed_descriptor_is_used_once() {
+    let fixture = Fixture::new().await;
+    let (stream, reply) = put(fixture.connect(), "descriptor", vec![fixture.open()]).await;
+    assert!(reply.contains(" 202 ") && reply.contains("import"), "{reply}");
+    assert_eq!(fixture.uploaded(), b"content");
+    let (stream, reply) = put(stream, "descriptor", vec![]).await;
+    assert!(reply.contains(" 422 ") && reply.contains("no open file came"), "{reply}");
     // Another one on the same connection.
-    let (_stream, answer) = put(stream, "descriptor", vec![scene.open()]).await;
-    assert!(answer.contains(" 202 "), "{answer}");
-    assert_eq!((scene.uploaded().as_slice(), scene.held()), (&b"content"[..], 0));
+    let (_stream, reply) = put(stream, "descriptor", vec![fixture.open()]).await;
+    assert!(reply.contains(" 202 "), "{reply}");
+    assert_eq!((fixture.uploaded().as_slice(), fixture.open_count()), (&b"content"[..], 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn more_files_than_one_are_closed() {
-    let scene = Scene::new().await;
-    let files = vec![scene.open(), scene.open(), scene.open()];
-    let (_stream, answer) = put(scene.connect(), "descriptor", files).await;
-    assert!(answer.contains(" 202 "), "{answer}");
-    assert_eq!((scene.uploaded().as_slice(), scene.held()), (&b"content"[..], 0));
+async fn extra_descriptors_are_closed() {
+    let fixture = Fixture::new().await;
+    let files = vec![fixture.open(), fixture.open(), fixture.open()];
+    let (_stream, reply) = put(fixture.connect(), "descriptor", files).await;
+    assert!(reply.contains(" 202 "), "{reply}");
+    assert_eq!((fixture.uploaded().as_slice(), fixture.open_count()), (&b"content"[..], 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_no_request_names_goes_with_the_connection() {
-    let scene = Scene::new().await;
-    let (stream, answer) = put(scene.connect(), "elsewhere", vec![scene.open()]).await;
-    assert!(answer.contains(" 400 ") && answer.contains("Upload-From"), "{answer}");
-    assert_eq!(scene.held(), 0);
+async fn unused_descriptor_is_closed_with_the_connection() {
+    let fixture = Fixture::new().await;
+    let (stream, reply) = put(fixture.connect(), "elsewhere", vec![fixture.open()]).await;
+    assert!(reply.contains(" 400 ") && reply.contains("Upload-From"), "{reply}");
+    assert_eq!(fixture.open_count(), 0);
     let session = "GET /v1/session".to_owned();
-    let (stream, answer) = ask(stream, session, "Accept: */*".to_owned(), vec![scene.open()]).await;
-    assert!(answer.contains(" 200 "), "{answer}");
-    assert_eq!(scene.held(), 1);
+    let (stream, reply) =
+        send_request(stream, session, "Accept: */*".to_owned(), vec![fixture.open()]).await;
+    assert!(reply.contains(" 200 "), "{reply}");
+    assert_eq!(fixture.open_count(), 1);
     drop(stream);
-    let gone = async {
-        while scene.held() > 0 {
+    let closed = async {
+        while fixture.open_count() > 0 {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(std::time::Duration::from_mins(1), gone).await.unwrap();
-    assert!(scene.uploaded().is_empty());
+    tokio::time::timeout(std::time::Duration::from_mins(1), closed).await.unwrap();
+    assert!(fixture.uploaded().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_are_taken_on_the_socket_alone() {
-    let scene = Scene::new().await;
-    let request = scene.server.request(Method::PUT, &format!("{IMAGES}/mine/content"));
+async fn descriptors_are_accepted_only_on_the_unix_socket() {
+    let fixture = Fixture::new().await;
+    let request = fixture.server.request(Method::PUT, &format!("{IMAGES}/mine/content"));
     let sent = request.header("Upload-From", "descriptor").send().await.unwrap();
-    Answer::of(sent).await.problem(422, "Upload-From");
-    assert!(Path::new(&scene.file).exists() && scene.uploaded().is_empty());
+    ApiResponse::of(sent).await.problem(422, "Upload-From");
+    assert!(Path::new(&fixture.file).exists() && fixture.uploaded().is_empty());
 }

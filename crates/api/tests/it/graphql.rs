@@ -1,4 +1,4 @@
-//! GraphQL: the same as REST, in one request; and bombs are refused.
+//! GraphQL: parity with REST, and query limits.
 
 use futures::{SinkExt, StreamExt};
 use reqwest::{Method, StatusCode};
@@ -6,23 +6,23 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
-use crate::harness::{Answer, NETWORKS, Server, TIMEOUT, VMS};
+use crate::harness::{ApiResponse, NETWORKS, Server, TIMEOUT, VMS};
 
-async fn ask(server: &Server, query: &str, variables: Value) -> Value {
+async fn execute(server: &Server, query: &str, variables: Value) -> Value {
     let body = json!({ "query": query, "variables": variables });
     server.post("/graphql", body).await.expect(StatusCode::OK)
 }
 
 async fn data(server: &Server, query: &str, variables: Value) -> Value {
-    let answer = ask(server, query, variables).await;
-    assert_eq!(answer.get("errors"), None, "{answer}");
-    answer["data"].clone()
+    let reply = execute(server, query, variables).await;
+    assert_eq!(reply.get("errors"), None, "{reply}");
+    reply["data"].clone()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn graphql_does_what_rest_does() {
     let server = Server::start().await;
-    let made = data(
+    let created = data(
         &server,
         "mutation($in: VmDraftInput!) { createVm(input: $in) { task { spec { action } } object {
             meta { name uid labels } spec { cpus memory run cloudInit { password } } serialUrl } } }",
@@ -32,8 +32,8 @@ async fn graphql_does_what_rest_does() {
         } }),
     )
     .await;
-    assert_eq!(made["createVm"]["task"]["spec"]["action"], "create");
-    let vm = &made["createVm"]["object"];
+    assert_eq!(created["createVm"]["task"]["spec"]["action"], "create");
+    let vm = &created["createVm"]["object"];
     assert_eq!(vm["spec"]["cloudInit"]["password"], json!({ "set": true }));
     assert_eq!(vm["spec"]["run"], "stopped");
     assert_eq!(vm["serialUrl"], format!("{VMS}/web/serial"));
@@ -62,9 +62,9 @@ async fn graphql_does_what_rest_does() {
     assert_eq!(patched["patchVm"]["spec"]["memory"], 4_294_967_296_u64);
     assert_eq!(patched["startVm"]["spec"]["action"], "start");
 
-    let answer = ask(&server, r#"{ vm(name: "absent") { meta { name } } }"#, json!({})).await;
-    assert_eq!(answer["errors"][0]["extensions"]["code"], "not_found");
-    let stale = ask(
+    let reply = execute(&server, r#"{ vm(name: "absent") { meta { name } } }"#, json!({})).await;
+    assert_eq!(reply["errors"][0]["extensions"]["code"], "not_found");
+    let stale = execute(
         &server,
         r#"mutation { patchVm(name: "web", ifMatch: 1, patch: {}) { meta { name } } }"#,
         json!({}),
@@ -74,13 +74,13 @@ async fn graphql_does_what_rest_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_vm_is_cloned_either_way() {
+async fn vm_is_cloned_over_graphql_and_rest() {
     let server = Server::start().await;
     server.post(VMS, json!({"meta": {"name": "web"}, "spec": {"cpus": 3}})).await;
     let mutation = r#"mutation { cloneVm(name: "web", input: { name: "web2" }) {
         spec { action target { name } } } }"#;
-    let made = data(&server, mutation, json!({})).await;
-    assert_eq!(made["cloneVm"]["spec"]["target"]["name"], "web2");
+    let created = data(&server, mutation, json!({})).await;
+    assert_eq!(created["cloneVm"]["spec"]["target"]["name"], "web2");
     let path = format!("{VMS}/web/clone");
     let task = server.post(&path, json!({"name": "web3"})).await.expect(StatusCode::ACCEPTED);
     assert_eq!(
@@ -101,8 +101,8 @@ async fn graphql_reaches_every_kind_and_verb() {
     let fields = async |root: &str| -> Vec<String> {
         let selection = "fields(includeDeprecated: true) { name }";
         let query = format!("{{ __type(name: \"{root}\") {{ {selection} }} }}");
-        let answer = data(&server, &query, json!({})).await;
-        let fields = answer["__type"]["fields"].as_array().unwrap().clone();
+        let reply = data(&server, &query, json!({})).await;
+        let fields = reply["__type"]["fields"].as_array().unwrap().clone();
         fields.iter().map(|field| field["name"].as_str().unwrap().to_owned()).collect()
     };
     let (queries, mutations) = (fields("Query").await, fields("Mutation").await);
@@ -117,10 +117,10 @@ async fn graphql_reaches_every_kind_and_verb() {
         let capital = |word: &str| word[..1].to_uppercase() + &word[1..];
         let joined = noun.split('_').map(capital).collect::<String>();
         let camel = format!("{verb}{joined}");
-        let held = match verb {
-            // Signing in is REST's, as it sets cookies.
+        let covered = match verb {
+            // Sign-in is REST only, because it sets cookies.
             "list" if noun == "sign_in_providers" => continue,
-            // What was does not change.
+            // History has no subscriptions.
             "list" if noun.ends_with("_history") => {
                 let noun = joined.trim_start_matches("Project");
                 queries.contains(&(noun[..1].to_lowercase() + &noun[1..]))
@@ -130,7 +130,7 @@ async fn graphql_reaches_every_kind_and_verb() {
                 queries.contains(&field) && subscriptions.contains(&field)
             }
             "get" if noun == "project_usage" => queries.contains(&"usage".to_owned()),
-            // The state of an upload is told where the upload goes.
+            // Upload progress is read from the upload URL.
             "get" if noun == "upload" => of_images.contains(&"contentUrl".to_owned()),
             "get" => queries.contains(&(joined[..1].to_lowercase() + &joined[1..])),
             "delete" => {
@@ -139,7 +139,7 @@ async fn graphql_reaches_every_kind_and_verb() {
             }
             "create" | "patch" | "exec" => mutations.contains(&camel),
             "explain" => queries.contains(&camel),
-            // Bytes go over HTTP.
+            // Exports are streamed over REST.
             "export" if noun.ends_with("_history") => continue,
             "export" => fields(&(noun[..1].to_uppercase() + &noun[1..]))
                 .await
@@ -148,7 +148,7 @@ async fn graphql_reaches_every_kind_and_verb() {
             _ => continue,
         };
         checked += 1;
-        assert!(held, "{id} has no place in GraphQL");
+        assert!(covered, "{id} has no GraphQL field");
     }
     assert!(checked > 50, "{checked}");
 }
@@ -171,7 +171,7 @@ async fn a_deletion_is_previewed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tools_read_the_schema() {
+async fn introspection_query_is_within_limits() {
     let server = Server::start().await;
     // Nine levels of `ofType`, as the reference implementation asks.
     let of_type =
@@ -187,12 +187,12 @@ async fn tools_read_the_schema() {
          possibleTypes {{ {of_type} }} }} \
          directives {{ name description locations args {{ {value} }} }} }} }}"
     );
-    let answer = data(&server, &query, json!({})).await;
-    assert_eq!(answer["__schema"]["queryType"]["name"], "Query");
+    let reply = data(&server, &query, json!({})).await;
+    assert_eq!(reply["__schema"]["queryType"]["name"], "Query");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bombs_are_refused() {
+async fn oversized_queries_are_rejected() {
     let server = Server::start().await;
     let aliases =
         (0..200).fold(String::new(), |all, n| all + &format!("a{n}: system {{ version }} "));
@@ -215,10 +215,10 @@ async fn bombs_are_refused() {
         directives,
         format!("{{ system {{ version }} }} #{}", "x".repeat(70_000)),
     ] {
-        let answer = ask(&server, &bomb, json!({})).await;
+        let reply = execute(&server, &bomb, json!({})).await;
         let shown: String = bomb.chars().take(80).collect();
-        assert!(answer["errors"][0]["message"].is_string(), "{shown}: {answer}");
-        assert!(answer["data"].is_null(), "{shown}");
+        assert!(reply["errors"][0]["message"].is_string(), "{shown}: {reply}");
+        assert!(reply["data"].is_null(), "{shown}");
     }
     let batch = json!([{ "query": "{ system { version } }" }]);
     server.post("/graphql", batch).await.problem(400, "");
@@ -227,7 +227,7 @@ async fn bombs_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subscription_follows_and_ends_with_its_token() {
+async fn subscription_streams_changes_until_its_token_is_revoked() {
     let server = Server::start().await;
     let secret = server.new_token("sub").await;
     let mut request = format!("ws://{}/graphql", server.address).into_client_request().unwrap();
@@ -262,5 +262,5 @@ async fn a_subscription_follows_and_ends_with_its_token() {
 async fn graphql_needs_a_websocket_for_get() {
     let server = Server::start().await;
     let request = server.request(Method::GET, "/graphql");
-    Answer::of(request.send().await.unwrap()).await.problem(426, "");
+    ApiResponse::of(request.send().await.unwrap()).await.problem(426, "");
 }

@@ -1,9 +1,9 @@
-//! What leads into guests and nodes: exec, files, logs, uploads.
+//! Guest and node access: exec, files, logs and uploads.
 
 use reqwest::{Method, StatusCode};
 use serde_json::json;
 
-use crate::harness::{Answer, Server, VMS};
+use crate::harness::{ApiResponse, Server, VMS};
 
 async fn with_vm() -> Server {
     let server = Server::start().await;
@@ -26,9 +26,9 @@ async fn exec_runs_a_program() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_go_in_and_out_whole() {
+async fn files_are_pushed_and_pulled_intact() {
     let server = with_vm().await;
-    // Above the limit of JSON bodies: streams have none.
+    // Larger than the limit for JSON bodies, which does not apply to streams.
     let content: Vec<u8> = (0..3_000_000_u32).map(|n| n.to_le_bytes()[0]).collect();
     let path = format!("{VMS}/web/files?path=/etc/x");
     let pushed = server.request(Method::PUT, &path).body(content.clone()).send().await.unwrap();
@@ -38,7 +38,7 @@ async fn files_go_in_and_out_whole() {
     server.get(&format!("{VMS}/web/files?path=/absent")).await.problem(404, "");
     let path = format!("{VMS}/web/files?path=C%3A%5Cx");
     let pulled = server.request(Method::GET, &path).send().await.unwrap();
-    assert_eq!(pulled.status(), StatusCode::OK, "a path of Windows");
+    assert_eq!(pulled.status(), StatusCode::OK, "a Windows path");
     for bad in ["", "?path=etc", "?path=/a%00b", "?path=", "?path=C%3Ax"] {
         server.get(&format!("{VMS}/web/files{bad}")).await.problem(400, "path");
     }
@@ -56,7 +56,7 @@ async fn a_header_carries_the_mode_of_a_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logs_show_their_end() {
+async fn logs_return_their_tail() {
     let server = with_vm().await;
     let get = async |query: &str| {
         let path = format!("{VMS}/web/logs{query}");
@@ -86,11 +86,11 @@ async fn a_node_shows_its_daemons_log() {
     }
     server.get("/v1/nodes/n2/logs").await.problem(404, "");
     let bare = server.anonymous(Method::GET, "/v1/nodes/n1/logs").send().await.unwrap();
-    Answer::of(bare).await.problem(401, "");
+    ApiResponse::of(bare).await.problem(401, "");
 
     let query = json!({ "query": "{ node(name: \"n1\") { logsUrl } }" });
-    let answer = server.post("/graphql", query).await.expect(StatusCode::OK);
-    assert_eq!(answer["data"]["node"]["logsUrl"], "/v1/nodes/n1/logs", "{answer}");
+    let reply = server.post("/graphql", query).await.expect(StatusCode::OK);
+    assert_eq!(reply["data"]["node"]["logsUrl"], "/v1/nodes/n1/logs", "{reply}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,14 +107,14 @@ async fn a_followed_log_ends_with_the_token_that_opened_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_catalogue_is_told_and_imported_from() {
+async fn catalogue_is_listed_and_imported_from() {
     let server = Server::start().await;
     let listed = server.get("/v1/catalogue").await.expect(StatusCode::OK);
     assert_eq!(listed["items"][0]["name"], "debian/12");
     let query = json!({ "query": "{ catalogue { items { name url sums } } }" });
-    let answer = server.post("/graphql", query).await.expect(StatusCode::OK);
+    let reply = server.post("/graphql", query).await.expect(StatusCode::OK);
     let url = "https://example.org/debian.qcow2";
-    assert_eq!(answer["data"]["catalogue"]["items"][0]["url"], url, "{answer}");
+    assert_eq!(reply["data"]["catalogue"]["items"][0]["url"], url, "{reply}");
     let images = "/v1/projects/default/images";
     let draft = |source: &str| json!({ "meta": { "name": "debian-12" }, "spec": { "source": { "catalogue": source } } });
     server.post(images, draft("debian")).await.problem(422, "spec.source.catalogue");
@@ -122,37 +122,37 @@ async fn the_catalogue_is_told_and_imported_from() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_reaches_the_node_and_answers_with_the_import() {
+async fn upload_reaches_the_node_and_returns_the_import_task() {
     let server = Server::start().await;
     let images = "/v1/projects/default/images";
     server.create_upload_image("mine").await;
     let content = vec![42_u8; 5 << 20];
     let request = server.request(Method::PUT, &format!("{images}/mine/content"));
-    let answer = Answer::of(request.body(content.clone()).send().await.unwrap()).await;
-    assert_eq!(answer.expect(StatusCode::ACCEPTED)["spec"]["action"], "import");
+    let reply = ApiResponse::of(request.body(content.clone()).send().await.unwrap()).await;
+    assert_eq!(reply.expect(StatusCode::ACCEPTED)["spec"]["action"], "import");
     assert_eq!(*server.gateway.uploaded.lock().unwrap(), content);
-    // and in parts
+    // The same upload in parts.
     server.gateway.uploaded.lock().unwrap().clear();
     let path = format!("{images}/mine/content");
     let part = async |offset: usize, part: Vec<u8>| {
         let request = server.request(Method::PUT, &path).header("Upload-Offset", offset);
         let request = request.header("Upload-Length", content.len()).body(part);
-        Answer::of(request.send().await.unwrap()).await
+        ApiResponse::of(request.send().await.unwrap()).await
     };
     let (first, rest) = content.split_at(2 << 20);
-    let answer = part(0, first.to_vec()).await.expect(StatusCode::OK);
-    assert_eq!(answer, json!({ "offset": 2 << 20, "complete": false }));
-    assert_eq!(server.get(&path).await.expect(StatusCode::OK), answer);
+    let reply = part(0, first.to_vec()).await.expect(StatusCode::OK);
+    assert_eq!(reply, json!({ "offset": 2 << 20, "complete": false }));
+    assert_eq!(server.get(&path).await.expect(StatusCode::OK), reply);
     part(7, vec![1]).await.problem(409, "Upload-Offset");
-    let answer = part(2 << 20, rest.to_vec()).await.expect(StatusCode::ACCEPTED);
-    assert_eq!(answer["spec"]["action"], "import");
+    let reply = part(2 << 20, rest.to_vec()).await.expect(StatusCode::ACCEPTED);
+    assert_eq!(reply["spec"]["action"], "import");
     assert_eq!(*server.gateway.uploaded.lock().unwrap(), content);
     for (header, value, field) in
         [("Upload-Offset", "0", "Upload-Length"), ("Upload-Offset", "-1", "Upload-Offset")]
     {
         let request = server.request(Method::PUT, &path).header(header, value).body("x");
-        Answer::of(request.send().await.unwrap()).await.problem(400, field);
+        ApiResponse::of(request.send().await.unwrap()).await.problem(400, field);
     }
     let absent = server.request(Method::PUT, &format!("{images}/absent/content"));
-    Answer::of(absent.send().await.unwrap()).await.problem(404, "");
+    ApiResponse::of(absent.send().await.unwrap()).await.problem(404, "");
 }

@@ -1,5 +1,5 @@
-//! A server under test, and clients of it. The only part that is not the product's own is the
-//! gateway, which stands for nodes: byte streams that echo, and progress that tests set.
+//! A server under test and its clients. Only the gateway is a fake: its streams echo, and tests set
+//! its progress.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ use uuid::Uuid;
 pub struct Server {
     pub handle: Option<ServerHandle>,
     pub store: Arc<MemStore>,
-    pub gateway: Arc<Node>,
+    pub gateway: Arc<FakeGateway>,
     pub data: tempfile::TempDir,
     pub address: SocketAddr,
     /// Secret of a token that is valid.
@@ -62,7 +62,7 @@ impl Server {
         config.readiness.set(true);
         config.rates = RateLimits { token: 0, user: 0, address: 0 };
         change(&mut config);
-        let gateway = Arc::new(Node::default());
+        let gateway = Arc::new(FakeGateway::default());
         let handle = novacron_api::serve(config, store.clone(), gateway.clone()).await.unwrap();
         let address = handle.addresses[0];
         let client = Client::new();
@@ -79,54 +79,61 @@ impl Server {
         server
     }
 
-    /// Creates a token over the unix socket; gives its secret.
+    /// Creates a token over the unix socket and returns its secret.
     pub async fn new_token(&self, name: &str) -> String {
-        let made = self
+        let created = self
             .local()
             .post("http://localhost/v1/tokens")
             .json(&json!({ "meta": { "name": name }, "spec": {} }))
             .send()
             .await
             .unwrap();
-        // A server that is not ready makes none.
-        let made: Value = made.json().await.unwrap();
-        made["secret"].as_str().unwrap_or_default().to_owned()
+        // A server that is not ready returns no secret.
+        let created: Value = created.json().await.unwrap();
+        created["secret"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// Makes a user with roles in places, such as `("member", {"project": "team"})`; gives the secret of a token.
+    /// Creates a user with grants such as `("member", {"project": "team"})`, and returns the secret
+    /// of a token.
     pub async fn user(&self, name: &str, roles: &[(&str, Value)]) -> String {
         let draft = |name: &str, spec: Value| json!({ "meta": { "name": name }, "spec": spec });
         self.post("/v1/users", draft(name, json!({}))).await.expect(StatusCode::CREATED);
-        for (role, place) in roles {
-            self.grant(role, name, place).await;
+        for (role, scope) in roles {
+            self.grant(role, name, scope).await;
         }
         let spec = json!({ "user": { "name": name } });
         let token = self.post("/v1/tokens", draft(&format!("{name}.test"), spec)).await;
         token.expect(StatusCode::CREATED)["secret"].as_str().unwrap().to_owned()
     }
 
-    /// Gives a user a role; gives the grant's name.
-    pub async fn grant(&self, role: &str, user: &str, place: &Value) -> String {
+    /// Grants a role to a user and returns the grant's name.
+    pub async fn grant(&self, role: &str, user: &str, scope: &Value) -> String {
         let mut spec = json!({ "role": role, "user": { "name": user } });
-        for (field, name) in place.as_object().unwrap() {
+        for (field, name) in scope.as_object().unwrap() {
             spec[field] = name.clone();
         }
-        let made = self.post("/v1/grants", json!({ "meta": {}, "spec": spec })).await;
-        made.expect(StatusCode::CREATED)["meta"]["name"].as_str().unwrap().to_owned()
+        let created = self.post("/v1/grants", json!({ "meta": {}, "spec": spec })).await;
+        created.expect(StatusCode::CREATED)["meta"]["name"].as_str().unwrap().to_owned()
     }
 
-    /// Asks with another token than the server's own.
-    pub async fn ask(&self, token: &str, method: Method, path: &str, body: &Value) -> Answer {
+    /// Sends a request with the given token.
+    pub async fn send_as(
+        &self,
+        token: &str,
+        method: Method,
+        path: &str,
+        body: &Value,
+    ) -> ApiResponse {
         let request = self.anonymous(method, path).bearer_auth(token);
-        Answer::of(request.json(body).send().await.unwrap()).await
+        ApiResponse::of(request.json(body).send().await.unwrap()).await
     }
 
-    /// Makes a node of this name known.
+    /// Registers a node.
     pub async fn register(&self, name: &str) {
-        let (at, spec) = (self.store.snapshot(), NodeSpec::default());
+        let (state, spec) = (self.store.snapshot(), NodeSpec::default());
         let name = Name::new(name).unwrap();
         let txn =
-            novacron_control::cluster::node::register(&at, Time(0), Uuid::now_v7(), &name, spec);
+            novacron_control::cluster::node::register(&state, Time(0), Uuid::now_v7(), &name, spec);
         self.store.commit(txn.unwrap()).await.unwrap();
     }
 
@@ -148,12 +155,12 @@ impl Server {
         self.anonymous(method, path).bearer_auth(&self.token)
     }
 
-    pub async fn get(&self, path: &str) -> Answer {
-        Answer::of(self.request(Method::GET, path).send().await.unwrap()).await
+    pub async fn get(&self, path: &str) -> ApiResponse {
+        ApiResponse::of(self.request(Method::GET, path).send().await.unwrap()).await
     }
 
-    pub async fn post(&self, path: &str, body: Value) -> Answer {
-        Answer::of(self.request(Method::POST, path).json(&body).send().await.unwrap()).await
+    pub async fn post(&self, path: &str, body: Value) -> ApiResponse {
+        ApiResponse::of(self.request(Method::POST, path).json(&body).send().await.unwrap()).await
     }
 
     /// Creates an image that waits for its upload on this node. Without a location, which no
@@ -169,12 +176,12 @@ impl Server {
         self.store.commit(txn).await.unwrap();
     }
 
-    pub async fn patch(&self, path: &str, body: Value) -> Answer {
-        Answer::of(self.request(Method::PATCH, path).json(&body).send().await.unwrap()).await
+    pub async fn patch(&self, path: &str, body: Value) -> ApiResponse {
+        ApiResponse::of(self.request(Method::PATCH, path).json(&body).send().await.unwrap()).await
     }
 
-    pub async fn delete(&self, path: &str) -> Answer {
-        Answer::of(self.request(Method::DELETE, path).send().await.unwrap()).await
+    pub async fn delete(&self, path: &str) -> ApiResponse {
+        ApiResponse::of(self.request(Method::DELETE, path).send().await.unwrap()).await
     }
 
     /// Creates a network, which needs nothing else.
@@ -196,15 +203,15 @@ impl Server {
 pub const NETWORKS: &str = "/v1/projects/default/networks";
 pub const VMS: &str = "/v1/projects/default/vms";
 
-/// An answer, read to its end.
+/// A fully read response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct ApiResponse {
     pub status: StatusCode,
     pub headers: reqwest::header::HeaderMap,
     pub body: Value,
 }
 
-impl Answer {
+impl ApiResponse {
     pub async fn of(response: Response) -> Self {
         let (status, headers) = (response.status(), response.headers().clone());
         let bytes = response.bytes().await.unwrap();
@@ -218,7 +225,7 @@ impl Answer {
         self.body
     }
 
-    /// Checks that this is a problem with a status and a field at fault.
+    /// Asserts that this is a problem response with this status and field.
     #[track_caller]
     pub fn problem(&self, status: u16, field: &str) {
         assert_eq!(self.status.as_u16(), status, "{}", self.body);
@@ -235,7 +242,7 @@ impl Answer {
 
 pub const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A stream of server-sent events under way.
+/// An open stream of server-sent events.
 pub struct Sse {
     bytes: futures::stream::BoxStream<'static, reqwest::Result<Bytes>>,
     buffer: String,
@@ -255,7 +262,7 @@ impl Sse {
         Self { bytes: response.bytes_stream().boxed(), buffer: String::new() }
     }
 
-    /// The next event; `None` when the stream has ended. Panics when nothing comes.
+    /// The next event; `None` when the stream has ended. Panics on timeout.
     pub async fn next(&mut self) -> Option<Event> {
         loop {
             while let Some(end) = self.buffer.find("\n\n") {
@@ -264,7 +271,10 @@ impl Sse {
                     return Some(event);
                 }
             }
-            match tokio::time::timeout(TIMEOUT, self.bytes.next()).await.expect("no event came") {
+            match tokio::time::timeout(TIMEOUT, self.bytes.next())
+                .await
+                .expect("timed out waiting for an event")
+            {
                 None | Some(Err(_)) => return None,
                 Some(Ok(bytes)) => self.buffer.push_str(std::str::from_utf8(&bytes).unwrap()),
             }
@@ -295,49 +305,49 @@ fn parse(block: &str) -> Option<Event> {
     (!event.name.is_empty()).then_some(event)
 }
 
-/// Polls until `holds` gives a value.
-pub async fn eventually<T>(mut holds: impl AsyncFnMut() -> Option<T>) -> T {
+/// Polls until `condition` returns a value.
+pub async fn eventually<T>(mut condition: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(value) = holds().await {
+        if let Some(value) = condition().await {
             return value;
         }
-        assert!(Instant::now() < deadline, "it never came true");
+        assert!(Instant::now() < deadline, "timed out waiting for the condition");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// Stands for the nodes.
-pub struct Node {
+/// A fake gateway.
+pub struct FakeGateway {
     pub live: Mutex<HashMap<Uuid, Live>>,
-    pub moved: watch::Sender<u64>,
+    pub progress_changes: watch::Sender<u64>,
     pub uploaded: Mutex<Vec<u8>>,
     /// By name of the VM or node.
     pub readings: Mutex<HashMap<String, Reading>>,
-    pub hours: Mutex<HashMap<String, MetricHistory>>,
+    pub histories: Mutex<HashMap<String, MetricHistory>>,
 }
 
-impl Default for Node {
+impl Default for FakeGateway {
     fn default() -> Self {
         Self {
             live: Mutex::default(),
-            moved: watch::Sender::new(0),
+            progress_changes: watch::Sender::new(0),
             uploaded: Mutex::default(),
             readings: Mutex::default(),
-            hours: Mutex::default(),
+            histories: Mutex::default(),
         }
     }
 }
 
 #[async_trait]
-impl Gateway for Node {
+impl Gateway for FakeGateway {
     async fn serial(&self, _vm: &Object<Vm>, _replay: u64) -> Result<Box<dyn Duplex>> {
-        let (ours, theirs) = tokio::io::duplex(4096);
+        let (client_end, guest_end) = tokio::io::duplex(4096);
         tokio::spawn(async move {
-            let (mut read, mut write) = tokio::io::split(theirs);
+            let (mut read, mut write) = tokio::io::split(guest_end);
             tokio::io::copy(&mut read, &mut write).await.ok();
         });
-        Ok(Box::new(ours))
+        Ok(Box::new(client_end))
     }
 
     async fn screen(&self, vm: &Object<Vm>) -> Result<Box<dyn Duplex>> {
@@ -462,20 +472,20 @@ impl Gateway for Node {
         Ok(Catalogue { items: vec![entry] })
     }
 
-    async fn vm_hour(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory> {
-        Ok(self.hour(&vm.meta.name, from))
+    async fn vm_history(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory> {
+        Ok(self.history(&vm.meta.name, from))
     }
 
     async fn vm_readings(&self, vms: &[Object<Vm>]) -> Vec<Reading> {
         vms.iter().map(|vm| self.reading(&vm.meta.name)).collect()
     }
 
-    async fn node_hour(
+    async fn node_history(
         &self,
         node: &Object<novacron_model::Node>,
         from: Time,
     ) -> Result<MetricHistory> {
-        Ok(self.hour(&node.meta.name, from))
+        Ok(self.history(&node.meta.name, from))
     }
 
     async fn node_readings(&self, nodes: &[Object<novacron_model::Node>]) -> Vec<Reading> {
@@ -487,15 +497,15 @@ impl Gateway for Node {
     }
 
     fn live_changes(&self) -> watch::Receiver<u64> {
-        self.moved.subscribe()
+        self.progress_changes.subscribe()
     }
 }
 
-impl Node {
-    fn hour(&self, name: &str, from: Time) -> MetricHistory {
-        let mut hour = self.hours.lock().unwrap().get(name).cloned().unwrap_or_default();
-        hour.points.retain(|point| point.time >= from);
-        hour
+impl FakeGateway {
+    fn history(&self, name: &str, from: Time) -> MetricHistory {
+        let mut history = self.histories.lock().unwrap().get(name).cloned().unwrap_or_default();
+        history.points.retain(|point| point.time >= from);
+        history
     }
 
     fn reading(&self, name: &str) -> Reading {
@@ -503,7 +513,7 @@ impl Node {
     }
 }
 
-/// Three times the line, and no end for who follows.
+/// A log with the line three times; with `follow`, the stream then stays open.
 fn log(line: &str, tail: u64, follow: bool) -> ByteStream {
     let text = line.repeat(3).into_bytes();
     let from = text.len().saturating_sub(usize::try_from(tail).unwrap());

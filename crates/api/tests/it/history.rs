@@ -1,10 +1,10 @@
-//! The audit, and histories as pages, exports and proofs.
+//! The audit log, and history paging, export and verification.
 
 use novacron_model::monitoring::chain::{ChainEntry, Verifier};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, NETWORKS, Server, eventually};
+use crate::harness::{ApiResponse, NETWORKS, Server, eventually};
 
 const AUDIT: &str = "/v1/history/audit";
 
@@ -14,35 +14,35 @@ async fn audit(server: &Server, query: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn whoever_changes_something_is_named_with_what_it_was() {
+async fn audit_entry_records_actor_and_changes() {
     let server = Server::start().await;
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
-    let made = server
+    let created = server
         .request(Method::POST, NETWORKS)
         .header("traceparent", format!("00-{trace}-00f067aa0ba902b7-01"))
         .json(&json!({ "meta": { "name": "lan", "labels": { "tier": "a" } }, "spec": {} }));
-    let made = Answer::of(made.send().await.unwrap()).await;
-    assert_eq!((made.status, made.header("novacron-trace")), (StatusCode::CREATED, trace));
+    let created = ApiResponse::of(created.send().await.unwrap()).await;
+    assert_eq!((created.status, created.header("novacron-trace")), (StatusCode::CREATED, trace));
     let lan = format!("{NETWORKS}/lan");
     let labels = json!({ "meta": { "labels": { "tier": "b" } } });
     let changed = server.patch(&lan, labels.clone()).await;
     assert_eq!(changed.header("novacron-trace").len(), 32);
     changed.expect(StatusCode::OK);
-    // Nothing changes, so there is nothing to tell.
+    // A patch that changes nothing is not audited.
     server.patch(&lan, labels).await.expect(StatusCode::OK);
     server.patch(&lan, json!({ "spec": { "nonsense": 1 } })).await.problem(422, "spec.nonsense");
     server.delete(&lan).await.expect(StatusCode::NO_CONTENT);
 
-    let told = audit(&server, "?object=network/lan").await;
-    let actions: Vec<_> = told.iter().map(|entry| entry["action"].as_str().unwrap()).collect();
+    let recorded = audit(&server, "?object=network/lan").await;
+    let actions: Vec<_> = recorded.iter().map(|entry| entry["action"].as_str().unwrap()).collect();
     assert_eq!(actions, ["network.delete", "network.update", "network.create"]);
     let tier = |before: Value, after: Value| json!({ "field": "meta.labels.tier", "before": before, "after": after });
-    assert_eq!(told[1]["changes"], json!([tier("a".into(), "b".into())]));
-    assert_eq!((&told[2]["trace"], &told[2]["node"]), (&trace.into(), &"n1".into()));
-    assert!(told[2]["actor"].as_str().unwrap().starts_with("token t"), "{}", told[2]);
-    assert_eq!(told[2]["address"], "127.0.0.1");
-    let gone = told[0]["changes"].as_array().unwrap();
-    assert!(gone.iter().any(|change| change["before"] == "b" && change.get("after").is_none()));
+    assert_eq!(recorded[1]["changes"], json!([tier("a".into(), "b".into())]));
+    assert_eq!((&recorded[2]["trace"], &recorded[2]["node"]), (&trace.into(), &"n1".into()));
+    assert!(recorded[2]["actor"].as_str().unwrap().starts_with("token t"), "{}", recorded[2]);
+    assert_eq!(recorded[2]["address"], "127.0.0.1");
+    let removed = recorded[0]["changes"].as_array().unwrap();
+    assert!(removed.iter().any(|change| change["before"] == "b" && change.get("after").is_none()));
 }
 
 #[tokio::test]
@@ -51,15 +51,15 @@ async fn secrets_are_not_in_the_audit() {
     let user_data = json!({ "password": "open sesame", "ssh_keys": ["ssh-ed25519 AAAA a"] });
     let vm = json!({ "meta": { "name": "web" }, "spec": { "cloud_init": user_data } });
     server.post(crate::harness::VMS, vm).await.expect(StatusCode::CREATED);
-    let told = audit(&server, "?action=vm.create").await;
-    let text = told[0].to_string();
+    let recorded = audit(&server, "?action=vm.create").await;
+    let text = recorded[0].to_string();
     assert!(text.contains("{\"set\":true}"), "{text}");
     assert!(!text.contains("sesame") && !text.contains("sealed"), "{text}");
-    assert!(told[0]["task"].is_string());
+    assert!(recorded[0]["task"].is_string());
 }
 
 #[tokio::test]
-async fn histories_come_in_pages_and_are_searched() {
+async fn history_is_paged_and_filtered() {
     let server = Server::start().await;
     for name in ["a", "b", "c", "d", "e"] {
         server.network(name, json!({})).await;
@@ -85,23 +85,23 @@ async fn histories_come_in_pages_and_are_searched() {
 }
 
 #[tokio::test]
-async fn the_whole_audit_can_be_taken_away_and_proven() {
+async fn audit_log_is_exported_and_verified() {
     let server = Server::start().await;
     for name in ["a", "b", "c"] {
         server.network(name, json!({})).await;
     }
-    let seen = server.get(&format!("{AUDIT}/verification")).await.expect(StatusCode::OK);
-    assert_eq!(seen["faults"], json!([]));
+    let verification = server.get(&format!("{AUDIT}/verification")).await.expect(StatusCode::OK);
+    assert_eq!(verification["faults"], json!([]));
     let export = server.request(Method::GET, &format!("{AUDIT}/export")).send().await.unwrap();
     assert_eq!(export.headers()["content-type"], "application/x-ndjson");
-    let mut inspection = Verifier::default();
+    let mut verifier = Verifier::default();
     for line in export.text().await.unwrap().lines() {
-        inspection.look(&serde_json::from_str::<ChainEntry>(line).unwrap());
+        verifier.check_entry(&serde_json::from_str::<ChainEntry>(line).unwrap());
     }
-    assert_eq!(json!(inspection.end()), seen);
+    assert_eq!(json!(verifier.end()), verification);
 
-    let sequence = seen["head"]["sequence"].as_u64().unwrap();
-    let head = format!("{sequence}:{}", seen["head"]["hash"].as_str().unwrap());
+    let sequence = verification["head"]["sequence"].as_u64().unwrap();
+    let head = format!("{sequence}:{}", verification["head"]["hash"].as_str().unwrap());
     server.network("d", json!({})).await;
     let path = format!("{AUDIT}/verification?head=");
     let again = server.get(&format!("{path}{head}")).await.expect(StatusCode::OK);
@@ -113,67 +113,70 @@ async fn the_whole_audit_can_be_taken_away_and_proven() {
 }
 
 #[tokio::test]
-async fn wrong_tokens_are_counted_and_told_together() {
+async fn invalid_tokens_are_audited_in_aggregate() {
     let server = Server::start().await;
     for _ in 0..5 {
-        let knock = server.anonymous(Method::GET, "/v1/system").bearer_auth("novacron_guess");
-        assert_eq!(knock.send().await.unwrap().status(), StatusCode::UNAUTHORIZED);
+        let request = server.anonymous(Method::GET, "/v1/system").bearer_auth("novacron_guess");
+        assert_eq!(request.send().await.unwrap().status(), StatusCode::UNAUTHORIZED);
     }
-    let told = eventually(async || {
-        let told = audit(&server, "?level=warning").await;
-        let count: u64 = told.iter().map(|entry| entry["count"].as_u64().unwrap_or(1)).sum();
-        (count == 5).then_some(told)
+    let recorded = eventually(async || {
+        let recorded = audit(&server, "?level=warning").await;
+        let count: u64 = recorded.iter().map(|entry| entry["count"].as_u64().unwrap_or(1)).sum();
+        (count == 5).then_some(recorded)
     })
     .await;
-    // Those of one second make one entry.
-    assert!(told.len() < 5 && told.iter().all(|entry| entry["result"] == "denied"), "{told:?}");
+    // Denials within one second share an entry.
+    assert!(
+        recorded.len() < 5 && recorded.iter().all(|entry| entry["result"] == "denied"),
+        "{recorded:?}"
+    );
 }
 
 #[tokio::test]
-async fn graphql_tells_the_same() {
+async fn graphql_returns_and_verifies_the_audit_log() {
     let server = Server::start().await;
     server.network("lan", json!({})).await;
     let query = "{ auditHistory(object: \"network/lan\") { items { action result object { name } } } \
         auditVerification { entries faults { flaw } } }";
-    let told = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
-    let data = &told["data"];
+    let recorded = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
+    let data = &recorded["data"];
     let entry =
         json!({ "action": "network.create", "result": "done", "object": { "name": "lan" } });
-    assert_eq!(data["auditHistory"]["items"], json!([entry]), "{told}");
+    assert_eq!(data["auditHistory"]["items"], json!([entry]), "{recorded}");
     assert_eq!(data["auditVerification"]["faults"], json!([]));
 }
 
 #[tokio::test]
-async fn what_is_run_in_a_guest_is_told() {
+async fn guest_exec_is_audited() {
     let server = Server::start().await;
     let vm = json!({ "meta": { "name": "web" }, "spec": {} });
     server.post(crate::harness::VMS, vm).await.expect(StatusCode::CREATED);
     let exec = format!("{}/web/exec", crate::harness::VMS);
     server.post(&exec, json!({ "argv": ["true"] })).await.expect(StatusCode::OK);
-    let told = eventually(async || audit(&server, "?action=vm.exec").await.pop()).await;
-    assert_eq!(told["object"]["name"], "web");
+    let recorded = eventually(async || audit(&server, "?action=vm.exec").await.pop()).await;
+    assert_eq!(recorded["object"]["name"], "web");
 }
 
 #[tokio::test]
-async fn what_is_taken_out_of_a_guest_is_told() {
+async fn file_pull_is_audited() {
     let server = Server::start().await;
     let vm = json!({ "meta": { "name": "web" }, "spec": {} });
     server.post(crate::harness::VMS, vm).await.expect(StatusCode::CREATED);
     server.get(&format!("{}/web/files?path=/etc/shadow", crate::harness::VMS)).await;
-    let told = eventually(async || audit(&server, "?action=vm.pull").await.pop()).await;
-    assert_eq!(told["object"]["name"], "web");
+    let recorded = eventually(async || audit(&server, "?action=vm.pull").await.pop()).await;
+    assert_eq!(recorded["object"]["name"], "web");
 }
 
 #[tokio::test]
-async fn a_project_tells_who_was_given_a_role_in_it() {
+async fn project_audit_log_includes_its_grants() {
     let server = Server::start().await;
     server.user("ana", &[("viewer", json!({ "project": "default" }))]).await;
-    let told = server.get("/v1/projects/default/history/audit").await.expect(StatusCode::OK);
-    assert_eq!(told["items"][0]["action"], "grant.create");
+    let recorded = server.get("/v1/projects/default/history/audit").await.expect(StatusCode::OK);
+    assert_eq!(recorded["items"][0]["action"], "grant.create");
 }
 
 #[tokio::test]
-async fn what_is_denied_over_a_websocket_is_told_and_briefly() {
+async fn websocket_denial_is_audited_and_truncated() {
     use futures::SinkExt;
     use tokio_tungstenite::tungstenite::ClientRequestBuilder;
 
@@ -184,10 +187,10 @@ async fn what_is_denied_over_a_websocket_is_told_and_briefly() {
             .with_sub_protocol("graphql-transport-ws");
     let (mut socket, _) = tokio_tungstenite::connect_async(request).await.unwrap();
     let query = format!("{{ vms(project: \"{}\") {{ revision }} }}", "ü".repeat(9000));
-    let asked = json!({ "type": "subscribe", "id": "1", "payload": { "query": query } });
-    for message in [json!({ "type": "connection_init" }), asked] {
+    let subscribe = json!({ "type": "subscribe", "id": "1", "payload": { "query": query } });
+    for message in [json!({ "type": "connection_init" }), subscribe] {
         socket.send(message.to_string().into()).await.unwrap();
     }
-    let told = eventually(async || audit(&server, "?level=warning").await.pop()).await;
-    assert!(told["action"].as_str().unwrap().len() <= 200);
+    let recorded = eventually(async || audit(&server, "?level=warning").await.pop()).await;
+    assert!(recorded["action"].as_str().unwrap().len() <= 200);
 }

@@ -8,12 +8,12 @@ use serde_json::json;
 use crate::harness::{Server, VMS};
 
 #[tokio::test]
-async fn what_a_rotation_has_left_behind_is_told_and_taken_along_by_the_next() {
+async fn stale_secrets_are_reported_and_reencrypted_by_the_next_rotation() {
     let server = Server::start().await;
     let vm = json!({ "meta": { "name": "web", "labels": { "sealed": "no" } }, "spec": { "cloud_init": { "password": "hunter2" } } });
     let before = server.post(VMS, vm).await.expect(StatusCode::CREATED);
     server.post("/v1/cluster/key/rotate", json!({})).await.expect(StatusCode::OK);
-    // As if the node had died before it came to these, which are more than one transaction takes.
+    // Simulate an interrupted rotation, with more stale secrets than fit in one transaction.
     let old = DataKey::new([7; 32]).seal(&Secret::Plain("x".repeat(1000)), [0; 24]).unwrap();
     let puts = (0..500).map(|number| Put::json(format!("left/{number}").into(), &[&old]).unwrap());
     server.store.commit(Txn { puts: puts.collect(), ..Txn::new() }).await.unwrap();

@@ -1,6 +1,6 @@
 //! The API over real sockets, on a store in memory.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![expect(clippy::unwrap_used, reason = "tests panic on failure")]
 
 mod auth;
 mod backups;

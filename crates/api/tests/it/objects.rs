@@ -1,9 +1,10 @@
-//! What every resource does: create, read, patch, delete, verbs; preconditions and idempotency.
+//! Operations common to all kinds: create, read, patch, delete, verbs, preconditions and
+//! idempotency.
 
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, NETWORKS, Server, VMS};
+use crate::harness::{ApiResponse, NETWORKS, Server, VMS};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_vm_is_created_read_and_changed() {
@@ -12,11 +13,11 @@ async fn a_vm_is_created_read_and_changed() {
         "meta": { "name": "web", "labels": { "tier": "front" } },
         "spec": { "cpus": 1, "cloud_init": { "password": "hunter2" } },
     });
-    let made = server.post(VMS, draft).await;
-    assert_eq!(made.header("location"), format!("{VMS}/web"));
-    let task = made.header("novacron-task").to_owned();
-    let etag = made.header("etag").to_owned();
-    let vm = made.expect(StatusCode::CREATED);
+    let created = server.post(VMS, draft).await;
+    assert_eq!(created.header("location"), format!("{VMS}/web"));
+    let task = created.header("novacron-task").to_owned();
+    let etag = created.header("etag").to_owned();
+    let vm = created.expect(StatusCode::CREATED);
     assert_eq!(etag, format!("\"{}\"", vm["meta"]["revision"]));
     assert_eq!(vm["spec"]["cloud_init"]["password"], json!({ "set": true }));
     assert_eq!(vm["meta"]["owner"].as_str().unwrap().split(' ').next(), Some("token"));
@@ -33,8 +34,8 @@ async fn a_vm_is_created_read_and_changed() {
     assert_eq!(patched["spec"]["cpus"], 2);
     assert_eq!(patched["meta"]["labels"], json!({ "a": "b" }));
     let key = format!("vm/{}/web", project_uid(&server).await);
-    let at = novacron_store::Store::snapshot(&*server.store);
-    let stored = at.get(&key).unwrap().value.get().to_owned();
+    let state = novacron_store::Store::snapshot(&*server.store);
+    let stored = state.get(&key).unwrap().value.get().to_owned();
     assert!(stored.contains("sealed") && !stored.contains("hunter2"), "{stored}");
 
     server.get(&format!("{VMS}/absent")).await.problem(404, "");
@@ -57,14 +58,14 @@ async fn project_uid(server: &Server) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn if_match_guards_against_lost_updates() {
     let server = Server::start().await;
-    let made = server.network("lan", json!({})).await;
+    let created = server.network("lan", json!({})).await;
     let path = format!("{NETWORKS}/lan");
     let send = async |method: Method, tag: &str, label: &str| {
         let body = json!({ "meta": { "labels": { "by": label } } });
         let request = server.request(method, &path).header("if-match", tag).json(&body);
-        Answer::of(request.send().await.unwrap()).await
+        ApiResponse::of(request.send().await.unwrap()).await
     };
-    let first = format!("\"{}\"", made["meta"]["revision"]);
+    let first = format!("\"{}\"", created["meta"]["revision"]);
     let changed = send(Method::PATCH, &first, "one").await;
     assert_eq!(changed.status, StatusCode::OK);
     send(Method::PATCH, &first, "two").await.problem(412, "");
@@ -76,7 +77,7 @@ async fn if_match_guards_against_lost_updates() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writers_without_if_match_all_get_through() {
+async fn concurrent_patches_without_if_match_all_succeed() {
     let server = Server::start().await;
     server.network("lan", json!({})).await;
     let path = format!("{NETWORKS}/lan");
@@ -84,25 +85,25 @@ async fn writers_without_if_match_all_get_through() {
         let labels = json!({ (format!("l{n}")): "x" });
         server.patch(&path, json!({ "meta": { "labels": labels } }))
     });
-    for answer in futures::future::join_all(writes).await {
-        assert_eq!(answer.status, StatusCode::OK, "{}", answer.body);
+    for reply in futures::future::join_all(writes).await {
+        assert_eq!(reply.status, StatusCode::OK, "{}", reply.body);
     }
     let labels = server.get(&path).await.body["meta"]["labels"].clone();
     assert_eq!(labels.as_object().unwrap().len(), 16);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_creation_gets_the_same_answer() {
+async fn repeated_creation_returns_the_same_response() {
     let mut server = Server::start().await;
     let send = async |server: &Server, key: &str, name: &str| {
         let body = json!({ "meta": { "name": name }, "spec": {} });
         let request = server.request(Method::POST, VMS).header("idempotency-key", key).json(&body);
-        Answer::of(request.send().await.unwrap()).await
+        ApiResponse::of(request.send().await.unwrap()).await
     };
     let both = futures::future::join(send(&server, "k1", "web"), send(&server, "k1", "web")).await;
     let first = both.0;
     assert_eq!(first.status, StatusCode::CREATED, "{}", first.body);
-    let same = |again: &Answer| {
+    let same = |again: &ApiResponse| {
         assert_eq!(again.status, StatusCode::CREATED, "{}", again.body);
         assert_eq!(again.body["meta"]["uid"], first.body["meta"]["uid"]);
         assert_eq!(again.header("novacron-task"), first.header("novacron-task"));
@@ -114,7 +115,7 @@ async fn a_repeated_creation_gets_the_same_answer() {
     send(&server, "", "x").await.problem(400, "Idempotency-Key");
     assert_eq!(server.get(VMS).await.body["items"].as_array().unwrap().len(), 1);
 
-    // Another process on the same store, asked by the same caller.
+    // The same caller retries against a new server on the same store.
     let (store, token) = (server.store.clone(), server.token.clone());
     server.shutdown().await;
     let mut second = Server::start_on(store, |_| {}).await;
@@ -129,14 +130,14 @@ async fn a_repeated_token_request_does_not_show_the_secret_again() {
         let body = json!({ "meta": { "name": "ci" }, "spec": {} });
         let request = server.request(Method::POST, "/v1/tokens");
         let request = request.header("idempotency-key", "k").json(&body);
-        Answer::of(request.send().await.unwrap()).await
+        ApiResponse::of(request.send().await.unwrap()).await
     };
     assert!(send().await.expect(StatusCode::CREATED)["secret"].is_string());
     send().await.problem(409, "");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deleting_says_what_goes_and_answers_with_the_task() {
+async fn delete_has_a_dry_run_and_returns_a_task() {
     let server = Server::start().await;
     let disks = json!([{ "name": "root", "size": 1_048_576 }]);
     let draft = json!({ "meta": { "name": "web" }, "spec": { "disks": disks } });
@@ -153,7 +154,7 @@ async fn deleting_says_what_goes_and_answers_with_the_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn verbs_answer_with_their_task() {
+async fn verbs_return_their_task() {
     let server = Server::start().await;
     let draft = json!({ "meta": { "name": "web" }, "spec": {} });
     server.post(VMS, draft).await.expect(StatusCode::CREATED);
@@ -162,7 +163,7 @@ async fn verbs_answer_with_their_task() {
     let task = started.expect(StatusCode::ACCEPTED);
     assert_eq!(task["spec"]["action"], "start");
     assert_eq!(server.get(&path).await.body["spec"]["run"], "running");
-    // No body is as good as an empty one, where nothing is required.
+    // The body is optional if it has no required fields.
     let stop = server.request(Method::POST, &format!("{path}/stop")).send().await.unwrap();
     assert_eq!(stop.status(), StatusCode::ACCEPTED);
     server.post(&format!("{path}/stop"), json!({ "timeout": "1m" })).await.problem(400, "timeout");
@@ -197,7 +198,7 @@ async fn events_are_listed_newest_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_system_and_its_metrics_are_told() {
+async fn system_status_and_metrics_are_served() {
     let server = Server::start().await;
     let system = server.get("/v1/system").await.expect(StatusCode::OK);
     assert_eq!(system["node"], "n1");
@@ -209,7 +210,7 @@ async fn the_system_and_its_metrics_are_told() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_not_reported_takes_no_order_for_its_guests() {
+async fn stop_guests_fails_on_a_node_that_has_not_reported() {
     let server = Server::start().await;
     server.register("n1").await;
     let path = "/v1/nodes/n1/stop-guests";
@@ -222,7 +223,7 @@ async fn a_node_that_has_not_reported_takes_no_order_for_its_guests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_patch_names_the_task_that_makes_it_real() {
+async fn patch_returns_the_task_that_applies_it() {
     let server = Server::start().await;
     let volumes = "/v1/projects/default/volumes";
     let draft = json!({ "meta": { "name": "data" }, "spec": { "size": 1_u64 << 30 } });

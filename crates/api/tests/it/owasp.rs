@@ -1,4 +1,4 @@
-//! The OWASP API Security Top 10 (2023), as requests of one tenant beside another.
+//! The OWASP API Security Top 10 (2023), tested on a cluster with two tenants.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,10 @@ use axum::routing::get;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Server};
+use crate::harness::{ApiResponse, Server};
 
-/// Risk, who asks, what, with which body, and the status and some words that refuse it. Ana administers project
-/// `own`, and Val looks at it.
+/// Risk number, caller, request, body, expected status and expected response fragment. Ana is an
+/// admin of project `own`, and Val a viewer.
 #[rustfmt::skip]
 const REQUESTS: &[(u8, &str, &str, &str, u16, &str)] = &[
     // Broken object level authorization
@@ -40,7 +40,7 @@ const REQUESTS: &[(u8, &str, &str, &str, u16, &str)] = &[
     // Server side request forgery
     (7, "ana", "POST /v1/projects/own/images", r#"{"meta": {"name": "i"}, "spec": {"source": {"url": "http://127.0.0.1/"}}}"#, 403, "image:fetch"),
     (7, "ana", "POST /v1/providers", "{}", 403, "provider:create"),
-    // Security misconfiguration; and every answer has its headers looked at
+    // Security misconfiguration; the headers of every response are also checked
     (8, "", "GET /metrics", "", 401, "sign in"),
     (8, "", "TRACE /", "", 405, "method"),
     (8, "", "GET /..%2Fdata.key", "", 404, "nothing"),
@@ -76,7 +76,7 @@ async fn hostile_providers(server: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_of_the_ten_risks_is_met() {
+async fn each_of_the_ten_risks_is_mitigated() {
     let server = Server::start().await;
     hostile_providers(&server).await;
     for project in ["own", "other"] {
@@ -88,22 +88,23 @@ async fn each_of_the_ten_risks_is_met() {
     create(&server, "quotas", "project.own", json!({ "hard": { "vms": 1 } })).await;
     let ana = server.user("ana", &[("admin", json!({ "project": "own" }))]).await;
     let val = server.user("val", &[("viewer", json!({ "project": "own" }))]).await;
-    for (risk, who, request, body, status, words) in REQUESTS {
-        let token = match *who {
+    for (risk, caller, request, body, status, fragment) in REQUESTS {
+        let token = match *caller {
             "ana" => &ana,
             "val" => &val,
             other => other,
         };
         let (method, path) = request.split_once(' ').unwrap();
-        let asked = server.anonymous(method.parse::<Method>().unwrap(), path).bearer_auth(token);
-        let asked = asked.header("content-type", "application/json").body(*body);
-        let answer = Answer::of(asked.send().await.unwrap()).await;
-        let said = answer.body.to_string();
-        let is_met = answer.status == *status && said.contains(words) && !said.contains("hunter2");
-        assert!(is_met, "API{risk}: {request}: {said}");
-        assert!(answer.header("content-security-policy").starts_with("default-src 'none'"));
-        assert_eq!(answer.header("x-content-type-options"), "nosniff");
-        assert_eq!(answer.header("access-control-allow-origin"), "");
+        let builder = server.anonymous(method.parse::<Method>().unwrap(), path).bearer_auth(token);
+        let builder = builder.header("content-type", "application/json").body(*body);
+        let reply = ApiResponse::of(builder.send().await.unwrap()).await;
+        let text = reply.body.to_string();
+        let as_expected =
+            reply.status == *status && text.contains(fragment) && !text.contains("hunter2");
+        assert!(as_expected, "API{risk}: {request}: {text}");
+        assert!(reply.header("content-security-policy").starts_with("default-src 'none'"));
+        assert_eq!(reply.header("x-content-type-options"), "nosniff");
+        assert_eq!(reply.header("access-control-allow-origin"), "");
     }
     assert_eq!(REQUESTS.iter().map(|it| it.0).collect::<BTreeSet<_>>(), (1..=10).collect());
 }

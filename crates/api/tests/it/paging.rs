@@ -1,4 +1,4 @@
-//! Lists: complete and without repeats while others write, in every order, by label.
+//! Paging: sort orders, label selectors and concurrent writes.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,7 @@ async fn walk(server: &Server, query: &str, limit: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_hold_everything_once_in_order() {
+async fn pages_list_every_object_once_in_order() {
     let server = Server::start().await;
     // Neighbours in key order that are easy to mix up.
     let names = ["web", "web-2", "web2", "we", "web-10", "a", "z9", "0"];
@@ -41,9 +41,9 @@ async fn pages_hold_everything_once_in_order() {
         assert_eq!(walk(&server, "", limit).await, sorted);
         let down: Vec<_> = sorted.iter().rev().copied().collect();
         assert_eq!(walk(&server, "&sort=-name", limit).await, down);
-        let made: Vec<_> = ["user"].into_iter().chain(names).collect();
-        assert_eq!(walk(&server, "&sort=created", limit).await, made);
-        let newest: Vec<_> = made.iter().rev().copied().collect();
+        let created: Vec<_> = ["user"].into_iter().chain(names).collect();
+        assert_eq!(walk(&server, "&sort=created", limit).await, created);
+        let newest: Vec<_> = created.iter().rev().copied().collect();
         assert_eq!(walk(&server, "&sort=-created", limit).await, newest);
         let mut even: Vec<_> = names.iter().copied().step_by(2).collect();
         even.sort_unstable();
@@ -54,13 +54,13 @@ async fn pages_hold_everything_once_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_another_version_wrote_is_named_not_hidden() {
+async fn unreadable_objects_are_reported() {
     let server = Server::start().await;
     for name in ["a", "b", "c"] {
         server.network(name, json!({ "x": "y" })).await;
     }
-    let at = server.store.snapshot();
-    let key = at.scan("network/", "network/").map(|record| record.key.clone());
+    let state = server.store.snapshot();
+    let key = state.scan("network/", "network/").map(|record| record.key.clone());
     let key = key.into_iter().find(|key| key.as_str().ends_with("/b")).unwrap();
     let value = to_raw_value(&json!({ "meta": "of another version" })).unwrap();
     let put = Put { index: vec![("label:x".into(), "y".into())], key, value };
@@ -77,7 +77,7 @@ async fn what_another_version_wrote_is_named_not_hidden() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_belongs_to_its_list() {
+async fn page_token_is_bound_to_its_query() {
     let server = Server::start().await;
     for name in ["a", "b", "c"] {
         server.network(name, json!({ "x": "y" })).await;
@@ -90,8 +90,8 @@ async fn a_token_belongs_to_its_list() {
     }
 }
 
-/// Whatever others write meanwhile: what existed all the time is listed exactly once, nothing
-/// twice, and the order holds.
+/// Under concurrent writes, an object that exists throughout is listed exactly once, nothing is
+/// listed twice, and the order holds.
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_are_complete_under_concurrent_writes() {
     let server = Server::start().await;
@@ -137,9 +137,9 @@ async fn pages_are_complete_under_concurrent_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_page_says_its_revision() {
+async fn page_includes_its_revision() {
     let server = Server::start().await;
-    let made = server.network("a", json!({})).await;
+    let created = server.network("a", json!({})).await;
     let page: Value = server.get(NETWORKS).await.expect(StatusCode::OK);
-    assert!(page["revision"].as_u64() >= made["meta"]["revision"].as_u64());
+    assert!(page["revision"].as_u64() >= created["meta"]["revision"].as_u64());
 }

@@ -1,4 +1,4 @@
-//! What each operation takes, as a table; that each asks for it; and that each role has no more than that.
+//! The permission table, and its enforcement for every operation and role.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::harness::Server;
 
-/// Every operation of the OpenAPI document but those that need no credential.
+/// Every operation of the OpenAPI document that needs a credential.
 pub fn operations() -> Vec<(Method, String)> {
     let document: Value = serde_json::from_str(&novacron_api::openapi()).unwrap();
     let mut all = Vec::new();
@@ -28,7 +28,7 @@ pub fn operations() -> Vec<(Method, String)> {
     all
 }
 
-/// A path about something of a project that is not there.
+/// Fills in a path with the project and the name of a nonexistent object.
 pub fn path_in(path: &str, project: &str) -> String {
     let name = match path {
         _ if path.contains("/tasks/") || path.contains("/grants/") => {
@@ -40,13 +40,13 @@ pub fn path_in(path: &str, project: &str) -> String {
     path.replace("{project}", project).replace("{name}", name)
 }
 
-fn holders(permission: Permission, reach: Reach) -> String {
+fn roles_with(permission: Permission, reach: Reach) -> String {
     let has = |role: &&str| Permissions::of_role(role, reach).is_some_and(|it| it.has(permission));
-    let holders: Vec<&str> = ROLES.iter().copied().filter(has).collect();
-    match holders.len() {
+    let roles_with: Vec<&str> = ROLES.iter().copied().filter(has).collect();
+    match roles_with.len() {
         0 => "–".to_owned(),
         4 => "all".to_owned(),
-        _ => holders.join(", "),
+        _ => roles_with.join(", "),
     }
 }
 
@@ -63,7 +63,7 @@ fn every_operation_has_a_decision_for_every_role() {
     );
     for (method, path) in operations() {
         let need = requirements::of_route(&method, &path);
-        let need = need.unwrap_or_else(|| panic!("nothing says what {method} {path} takes"));
+        let need = need.unwrap_or_else(|| panic!("{method} {path} has no requirement"));
         let (permission, smaller) = match need {
             Requirement::Nothing => {
                 writeln!(text, "| {method} `{path}` | *per object* | | | |").unwrap();
@@ -72,9 +72,9 @@ fn every_operation_has_a_decision_for_every_role() {
             Requirement::In(permission) => (permission, true),
             Requirement::System(permission) => (permission, false),
         };
-        let within = |reach| if smaller { holders(permission, reach) } else { "–".to_owned() };
+        let within = |reach| if smaller { roles_with(permission, reach) } else { "–".to_owned() };
         let (organization, project) = (within(Reach::Organization), within(Reach::Project));
-        let system = holders(permission, Reach::System);
+        let system = roles_with(permission, Reach::System);
         writeln!(
             text,
             "| {method} `{path}` | `{permission}` | {system} | {organization} | {project} |"
@@ -85,7 +85,7 @@ fn every_operation_has_a_decision_for_every_role() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_role_in_a_project_opens_what_it_permits_and_nothing_else() {
+async fn project_role_allows_exactly_its_permissions() {
     let server = Server::start().await;
     for role in ROLES {
         let token = server.user(role, &[(role, json!({ "project": "default" }))]).await;
@@ -97,10 +97,10 @@ async fn a_role_in_a_project_opens_what_it_permits_and_nothing_else() {
                     Permissions::of_role(role, Reach::Project).unwrap().has(permission)
                 }
             };
-            let asked = path_in(&path, "default");
-            let answer = server.ask(&token, method.clone(), &asked, &json!({})).await;
-            let denied = answer.status == StatusCode::FORBIDDEN;
-            assert_eq!(denied, !allowed, "{role}: {method} {path}: {}", answer.body);
+            let concrete = path_in(&path, "default");
+            let reply = server.send_as(&token, method.clone(), &concrete, &json!({})).await;
+            let denied = reply.status == StatusCode::FORBIDDEN;
+            assert_eq!(denied, !allowed, "{role}: {method} {path}: {}", reply.body);
         }
     }
 }
@@ -114,24 +114,23 @@ async fn types(server: &Server) -> BTreeMap<String, Value> {
          fields(includeDeprecated: true) {{ name \
          args {{ name defaultValue type {{ {of} }} }} type {{ {of} }} }} }} }} }}"
     );
-    let answer = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
-    let types =
-        answer["data"]["__schema"]["types"].as_array().unwrap_or_else(|| panic!("{answer}"));
+    let reply = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
+    let types = reply["data"]["__schema"]["types"].as_array().unwrap_or_else(|| panic!("{reply}"));
     types.iter().map(|it| (it["name"].as_str().unwrap().to_owned(), it.clone())).collect()
 }
 
-/// The least that a type takes.
-fn least(types: &BTreeMap<String, Value>, kind: &Value) -> Value {
+/// The minimal valid value of a type.
+fn minimal_value(types: &BTreeMap<String, Value>, kind: &Value) -> Value {
     let inner = &kind["ofType"];
     match kind["kind"].as_str().unwrap() {
-        "NON_NULL" => least(types, inner),
+        "NON_NULL" => minimal_value(types, inner),
         "LIST" => json!([]),
         "ENUM" => types[kind["name"].as_str().unwrap()]["enumValues"][0]["name"].clone(),
         "INPUT_OBJECT" => {
             let fields = types[kind["name"].as_str().unwrap()]["inputFields"].as_array().unwrap();
             let needed = fields.iter().filter(|field| field["type"]["kind"] == "NON_NULL");
             let pairs = needed.map(|field| {
-                (field["name"].as_str().unwrap().to_owned(), least(types, &field["type"]))
+                (field["name"].as_str().unwrap().to_owned(), minimal_value(types, &field["type"]))
             });
             Value::Object(pairs.collect())
         }
@@ -153,36 +152,41 @@ fn type_text(kind: &Value) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_field_of_graphql_asks_first() {
+async fn every_graphql_field_is_authorized() {
     let server = Server::start().await;
-    assert!(refused(&server, &server.user("stranger", &[]).await, |_| true).await > 60);
+    assert!(count_denied_fields(&server, &server.user("stranger", &[]).await, |_| true).await > 60);
 }
 
-/// A project that is left out is `default` for some fields, and all of them for others.
+/// An omitted project means `default` for some fields and all projects for others.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_role_in_the_default_project_opens_no_field_that_is_about_more() {
+async fn role_in_the_default_project_allows_no_cluster_wide_field() {
     let server = Server::start().await;
     let ana = server.user("ana", &[("admin", json!({ "project": "default" }))]).await;
     let beyond = |field: &Value| {
         let mut args = field["args"].as_array().unwrap().iter();
         !args.any(|arg| arg["name"] == "project" && arg["defaultValue"].is_string())
     };
-    assert!(refused(&server, &ana, beyond).await > 30);
+    assert!(count_denied_fields(&server, &ana, beyond).await > 30);
     let own =
         json!({ "query": "{ vms { revision } auditHistory(project: \"default\") { revision } }" });
-    assert_eq!(server.ask(&ana, Method::POST, "/graphql", &own).await.body.get("errors"), None);
+    assert_eq!(server.send_as(&ana, Method::POST, "/graphql", &own).await.body.get("errors"), None);
 }
 
-/// Asks for each of some fields, with no more arguments than it needs; says how many there were.
-async fn refused(server: &Server, token: &str, meant: impl Fn(&Value) -> bool) -> usize {
+/// Queries each selected field with minimal arguments, asserts that it is denied, and returns the
+/// count.
+async fn count_denied_fields(
+    server: &Server,
+    token: &str,
+    selected: impl Fn(&Value) -> bool,
+) -> usize {
     let types = types(server).await;
     let mut checked = 0;
     for (root, operation) in [("Query", "query"), ("Mutation", "mutation")] {
         for field in types[root]["fields"].as_array().unwrap() {
             let name = field["name"].as_str().unwrap();
-            let need =
-                requirements::of_field(name).unwrap_or_else(|| panic!("{root}.{name} has no need"));
-            if need == Requirement::Nothing || !meant(field) {
+            let need = requirements::of_field(name)
+                .unwrap_or_else(|| panic!("{root}.{name} has no requirement"));
+            if need == Requirement::Nothing || !selected(field) {
                 continue;
             }
             let args = field["args"].as_array().unwrap().iter();
@@ -192,7 +196,7 @@ async fn refused(server: &Server, token: &str, meant: impl Fn(&Value) -> bool) -
                 let arg_name = arg["name"].as_str().unwrap();
                 write!(declared, "${arg_name}: {} ", type_text(&arg["type"])).unwrap();
                 write!(passed, "{arg_name}: ${arg_name} ").unwrap();
-                given[arg_name] = least(&types, &arg["type"]);
+                given[arg_name] = minimal_value(&types, &arg["type"]);
             }
             let around =
                 |text: &str| if text.is_empty() { text.into() } else { format!("({text})") };
@@ -202,9 +206,9 @@ async fn refused(server: &Server, token: &str, meant: impl Fn(&Value) -> bool) -
                 around(&passed)
             );
             let body = json!({ "query": query, "variables": given });
-            let answer = server.ask(token, Method::POST, "/graphql", &body).await;
-            let code = answer.body["errors"][0]["extensions"]["code"].as_str().unwrap_or_default();
-            assert!(["denied", "not_found"].contains(&code), "{name}: {}", answer.body);
+            let reply = server.send_as(token, Method::POST, "/graphql", &body).await;
+            let code = reply.body["errors"][0]["extensions"]["code"].as_str().unwrap_or_default();
+            assert!(["denied", "not_found"].contains(&code), "{name}: {}", reply.body);
             checked += 1;
         }
     }

@@ -1,4 +1,4 @@
-//! Where VMs go, and why: REST and GraphQL say the same.
+//! Placement explanations, dry runs, drain and balancing, over REST and GraphQL.
 
 use reqwest::StatusCode;
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::harness::{Server, VMS};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_vm_is_explained_and_the_loss_of_its_node_rehearsed() {
+async fn placement_is_explained_and_node_loss_has_a_dry_run() {
     let server = Server::start().await;
     server.register("n1").await;
     let groups = "/v1/projects/default/groups";
@@ -21,20 +21,20 @@ async fn a_vm_is_explained_and_the_loss_of_its_node_rehearsed() {
     let explained = server.get(&path).await.expect(StatusCode::OK);
     let reasons = explained["nodes"][0]["reasons"].as_array().unwrap();
     assert!(reasons.contains(&json!("it has not reported yet")), "{explained}");
-    let rehearsed = server.get("/v1/nodes/n1/what-if-down").await.expect(StatusCode::OK);
-    assert_eq!(rehearsed, json!({ "summary": "no VM is on node \"n1\"", "vms": [] }));
+    let dry_run = server.get("/v1/nodes/n1/what-if-down").await.expect(StatusCode::OK);
+    assert_eq!(dry_run, json!({ "summary": "no VM is on node \"n1\"", "vms": [] }));
     let query = "{ explainVm(name: \"web\") { summary nodes { node reasons } }
         whatIfNodeDown(name: \"n1\") { summary vms { node reason } }
         whatIfNodeDrained(name: \"n1\") { summary vms { node reason } } }";
-    let answer = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
-    assert_eq!(answer["data"]["explainVm"]["summary"], explained["summary"]);
+    let reply = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
+    assert_eq!(reply["data"]["explainVm"]["summary"], explained["summary"]);
     let [rest, graphql] =
-        [&explained, &answer["data"]["explainVm"]].map(|it| &it["nodes"][0]["reasons"]);
+        [&explained, &reply["data"]["explainVm"]].map(|it| &it["nodes"][0]["reasons"]);
     assert_eq!(graphql, rest);
-    assert_eq!(answer["data"]["whatIfNodeDown"], rehearsed);
-    assert_eq!(answer["data"]["whatIfNodeDrained"], rehearsed);
+    assert_eq!(reply["data"]["whatIfNodeDown"], dry_run);
+    assert_eq!(reply["data"]["whatIfNodeDrained"], dry_run);
     let drained = server.get("/v1/nodes/n1/what-if-drained").await.expect(StatusCode::OK);
-    assert_eq!(drained, rehearsed);
+    assert_eq!(drained, dry_run);
 
     server.get(&format!("{VMS}/nobody/explain")).await.problem(404, "");
     server.get("/v1/nodes/nobody/what-if-down").await.problem(404, "");
@@ -55,33 +55,33 @@ async fn a_node_is_drained_and_restored_by_tasks_of_the_default_project() {
     assert_eq!(node["status"]["maintenance"]["at_once"], 3);
     server.post("/v1/nodes/n1/drain", json!({ "at_once": 0 })).await.problem(422, "at_once");
     let query = "mutation { restoreNode(name: \"n1\") { spec { action target { kind name } } } }";
-    let answer = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
+    let reply = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
     let target = json!({ "kind": "node", "name": "n1" });
-    assert_eq!(answer["data"]["restoreNode"]["spec"]["target"], target, "{answer}");
+    assert_eq!(reply["data"]["restoreNode"]["spec"]["target"], target, "{reply}");
     let node = server.get("/v1/nodes/n1").await.expect(StatusCode::OK);
     assert_eq!(node["status"]["maintenance"]["returning"], true);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_answers_is_not_fenced() {
+async fn responding_node_cannot_be_fenced() {
     let server = Server::start().await;
     server.register("n1").await;
     server.post("/v1/nodes/n1/fence", json!({})).await.problem(409, "");
     let query = "mutation { fenceNode(name: \"n1\") { status { state fence { since } } } }";
-    let answer = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
-    let message = answer["errors"][0]["message"].as_str().unwrap();
-    assert!(message.contains("node \"n1\" is responding"), "{answer}");
+    let reply = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
+    let message = reply["errors"][0]["message"].as_str().unwrap();
+    assert!(message.contains("node \"n1\" is responding"), "{reply}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_balance_is_proposed_and_refused_where_nothing_helps() {
+async fn balance_is_rejected_if_no_move_helps() {
     let server = Server::start().await;
     server.register("n1").await;
     let proposed = server.get("/v1/cluster/balance?gain=10").await.expect(StatusCode::OK);
     assert_eq!(proposed["moves"], json!([]), "{proposed}");
     let query = "{ balance(gain: 10) { summary before predicted moves { to } } }";
-    let answer = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
-    assert_eq!(answer["data"]["balance"], proposed);
+    let reply = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
+    assert_eq!(reply["data"]["balance"], proposed);
     server.post("/v1/cluster/balance", json!({ "gain": 10 })).await.problem(409, "");
     server.post("/v1/cluster/balance", json!({ "gain": 0 })).await.problem(422, "gain");
 }

@@ -1,4 +1,4 @@
-//! Quotas where many ask for the last of something.
+//! Quotas under concurrent requests.
 
 use futures::future::join_all;
 use reqwest::StatusCode;
@@ -9,16 +9,16 @@ use crate::harness::Server;
 const GROUPS: &str = "/v1/projects/default/groups";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_many_at_once_as_many_get_something_as_the_quota_allows() {
+async fn concurrent_creations_never_exceed_the_quota() {
     let server = Server::start().await;
     let quota =
         json!({ "meta": { "name": "project.default" }, "spec": { "hard": { "groups": 10 } } });
     server.post("/v1/quotas", quota).await.expect(StatusCode::CREATED);
     let draft = |number: usize| json!({ "meta": { "name": format!("g{number}") }, "spec": { "policy": "affinity" } });
-    let answers = join_all((0..500).map(|number| server.post(GROUPS, draft(number)))).await;
-    let made = answers.iter().filter(|answer| answer.status == StatusCode::CREATED).count();
-    assert_eq!(made, 10);
-    let refused = answers.iter().find(|answer| answer.status != StatusCode::CREATED).unwrap();
+    let replies = join_all((0..500).map(|number| server.post(GROUPS, draft(number)))).await;
+    let created = replies.iter().filter(|reply| reply.status == StatusCode::CREATED).count();
+    assert_eq!(created, 10);
+    let refused = replies.iter().find(|reply| reply.status != StatusCode::CREATED).unwrap();
     assert_eq!(
         (refused.status, &refused.body["code"]),
         (StatusCode::CONFLICT, &"exhausted".into())

@@ -1,8 +1,10 @@
-//! Figures: REST, GraphQL and metrics tell the same, and metrics stay within bounds.
+//! VM metrics: REST, GraphQL and Prometheus agree, and the number of series is bounded.
 
 use std::time::Duration;
 
-use novacron_model::monitoring::metrics::{Counters, DiskCounters, Figure, MetricHistory, Reading};
+use novacron_model::monitoring::metrics::{
+    Counters, DiskCounters, MetricHistory, MetricSample, Reading,
+};
 use novacron_model::{Bytes, MilliCpu, Time};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -11,13 +13,13 @@ use crate::harness::{Server, VMS};
 
 const NOON: Time = Time(1_800_000_000_000);
 
-fn figure(time: Time) -> Figure {
-    Figure {
+fn sample(time: Time) -> MetricSample {
+    MetricSample {
         time,
         cpu: Some(MilliCpu(1250)),
         memory: Some(Bytes::mib(300)),
         disk_written: Some(Bytes(4096)),
-        ..Figure::default()
+        ..MetricSample::default()
     }
 }
 
@@ -25,7 +27,7 @@ fn reading() -> Reading {
     let disk = DiskCounters { read: 1, written: 9_007_199_254_740_993, reads: 3, writes: 4 };
     let cpu = Some(Duration::from_millis(12_500));
     Reading {
-        now: Some(figure(NOON)),
+        now: Some(sample(NOON)),
         totals: Counters { cpu, memory: Some(Bytes::mib(300)), disk: Some(disk), network: None },
         trend: vec![None, Some(900), Some(1250)],
     }
@@ -54,12 +56,12 @@ fn series<'a>(text: &'a str, name: &str) -> Vec<(&'a str, &'a str)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_hour_of_a_vm_is_told_from_any_moment_on() {
+async fn vm_metrics_are_returned_from_a_start_time() {
     let server = server(&["web"], 10).await;
     let quarter = |n: i64| Time(NOON.0 + n * 15_000);
-    let points = vec![figure(quarter(0)), figure(quarter(1)), figure(quarter(3))];
-    let hour = MetricHistory { now: Some(figure(quarter(3))), points };
-    server.gateway.hours.lock().unwrap().insert("web".to_owned(), hour);
+    let points = vec![sample(quarter(0)), sample(quarter(1)), sample(quarter(3))];
+    let history = MetricHistory { now: Some(sample(quarter(3))), points };
+    server.gateway.histories.lock().unwrap().insert("web".to_owned(), history);
     let path = format!("{VMS}/web/figures?since=");
     let all = server.get(&format!("{path}{NOON}")).await.expect(StatusCode::OK);
     assert_eq!((&all["step"], &all["cpus"]), (&json!(15), &json!(2)));
@@ -68,11 +70,11 @@ async fn the_last_hour_of_a_vm_is_told_from_any_moment_on() {
     let point = json!({
         "time": NOON, "cpu": 1250, "memory": 300 << 20, "disk_written": 4096,
     });
-    assert_eq!(all["points"][0], point, "what is not known is absent");
+    assert_eq!(all["points"][0], point, "unknown values are absent");
     let some = server.get(&format!("{path}{}", quarter(1))).await.expect(StatusCode::OK);
     assert_eq!(some["points"].as_array().unwrap().len(), 2);
     assert_eq!(some["now"]["time"], json!(quarter(3)));
-    // An hour back by the clock, nothing is known.
+    // Without `since`, the range is the last hour by the real clock.
     let recent = server.get(&format!("{VMS}/web/figures")).await.expect(StatusCode::OK);
     assert!(recent["points"].is_array());
     server.get(&format!("{path}yesterday")).await.problem(400, "since");
@@ -81,7 +83,7 @@ async fn the_last_hour_of_a_vm_is_told_from_any_moment_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_answer_tells_of_many_vms() {
+async fn one_response_has_the_metrics_of_many_vms() {
     let server = server(&["db", "web"], 10).await;
     server.gateway.readings.lock().unwrap().remove("db");
     let path = "/v1/projects/default/figures";
@@ -123,7 +125,7 @@ async fn graphql_and_metrics_agree_with_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_are_bounded_and_say_what_is_left_out() {
+async fn metrics_are_bounded_and_count_omitted_vms() {
     let server = server(&["a", "b", "c", "d"], 2).await;
     let text = metrics(&server).await;
     let shown: Vec<&str> =
@@ -131,7 +133,7 @@ async fn metrics_are_bounded_and_say_what_is_left_out() {
     let label = |vm: &str| format!("novacron_vm_cpus{{project=\"default\",vm=\"{vm}\"");
     assert_eq!(shown, [label("a"), label("b")]);
     assert!(text.contains("\nnovacron_vms_left_out 2\n"), "{text}");
-    // What no longer runs leaves no series behind.
+    // A stopped VM leaves no series behind.
     server.gateway.readings.lock().unwrap().remove("a");
     let text = metrics(&server).await;
     assert_eq!(series(&text, "novacron_vm_cpus").len(), 2);

@@ -1,11 +1,11 @@
-//! TLS on addresses that are not loopback, with the own CA.
+//! TLS on non-loopback addresses, with the built-in CA.
 
 use reqwest::{Certificate, Client, StatusCode};
 
 use crate::harness::Server;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_own_ca_vouches_for_the_server_and_survives_a_restart() {
+async fn built_in_ca_signs_the_server_certificate_and_survives_a_restart() {
     let mut server = Server::start_with(|config| {
         config.listen = vec!["0.0.0.0:0".parse().unwrap()];
     })
@@ -22,15 +22,15 @@ async fn the_own_ca_vouches_for_the_server_and_survives_a_restart() {
         Client::builder().tls_certs_only([Certificate::from_pem(&pem).unwrap()]).build().unwrap();
     for host in ["localhost", "127.0.0.1"] {
         let url = format!("https://{host}:{port}/v1/system");
-        let answer = trusting.get(&url).bearer_auth(&server.token).send().await.unwrap();
-        assert_eq!(answer.status(), StatusCode::OK);
+        let reply = trusting.get(&url).bearer_auth(&server.token).send().await.unwrap();
+        assert_eq!(reply.status(), StatusCode::OK);
     }
-    let stranger = Client::new().get(format!("https://localhost:{port}/healthz")).send().await;
-    assert!(stranger.is_err(), "an unknown CA was trusted");
+    let untrusting = Client::new().get(format!("https://localhost:{port}/healthz")).send().await;
+    assert!(untrusting.is_err(), "an unknown CA was trusted");
     let plain = Client::new().get(format!("http://localhost:{port}/healthz")).send().await;
     assert!(plain.is_err(), "plain HTTP was served beyond loopback");
 
-    // A client that never finishes its handshake holds up nobody.
+    // A stalled handshake does not block other clients.
     let _mute = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let url = format!("https://localhost:{port}/healthz");
     assert_eq!(trusting.get(&url).send().await.unwrap().status(), StatusCode::OK);

@@ -1,4 +1,4 @@
-//! Reports of usage.
+//! Usage reports.
 
 use novacron_model::tenancy::usage::{HOUR, KEEP, STREAM};
 use novacron_model::{Seconds, Time};
@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::harness::Server;
 
 #[tokio::test]
-async fn hours_are_added_up_for_the_project_that_used_them() {
+async fn usage_is_summed_by_project_uid() {
     let server = Server::start().await;
     let own = server.get("/v1/projects/default").await.body["meta"]["uid"].take();
     let (mut txn, start) = (Txn::new(), "2026-01-01T00:00:00Z".parse::<Time>().unwrap());
@@ -18,7 +18,7 @@ async fn hours_are_added_up_for_the_project_that_used_them() {
         // The second is a former project of the same name.
         for uid in [&own, &json!(uuid::Uuid::nil())] {
             let entry = json!({ "time": time, "project": "default", "uid": uid, "used": used });
-            txn.tell(STREAM, KEEP, &entry).unwrap();
+            txn.append_entry(STREAM, KEEP, &entry).unwrap();
         }
     }
     server.store.commit(txn).await.unwrap();

@@ -1,4 +1,4 @@
-//! Watches: everything once it happens, in order, without gaps; also after falling behind.
+//! Watches: ordered and gap-free, also after falling behind.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,12 +14,12 @@ use serde_json::{Value, json};
 
 use crate::harness::{Event, NETWORKS, Server, Sse, VMS, eventually};
 
-/// What a watcher believes, kept as the stream says.
+/// A client's cache of names and revisions, maintained from the stream.
 #[derive(Default)]
-struct Belief(BTreeMap<String, u64>);
+struct WatchCache(BTreeMap<String, u64>);
 
-impl Belief {
-    fn hear(&mut self, event: &Event) {
+impl WatchCache {
+    fn apply(&mut self, event: &Event) {
         match event.name.as_str() {
             "object" => {
                 let meta = &event.data["meta"];
@@ -35,7 +35,7 @@ impl Belief {
     }
 }
 
-async fn truth(server: &Server) -> BTreeMap<String, u64> {
+async fn list_revisions(server: &Server) -> BTreeMap<String, u64> {
     let page = server.get(&format!("{NETWORKS}?limit=1000")).await.expect(StatusCode::OK);
     let items = page["items"].as_array().unwrap().iter();
     let entry = |item: &Value| {
@@ -46,7 +46,7 @@ async fn truth(server: &Server) -> BTreeMap<String, u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_lists_then_follows() {
+async fn watch_lists_and_then_streams_changes() {
     let server = Server::start().await;
     server.network("a", json!({})).await;
     let mut stream = server.sse(&format!("{NETWORKS}?watch=true")).await;
@@ -54,21 +54,21 @@ async fn a_watch_lists_then_follows() {
     assert_eq!((first.name.as_str(), first.data["meta"]["name"].as_str()), ("object", Some("a")));
     let synced = stream.until("synced").await;
     assert_eq!(synced.id, synced.data["revision"].as_u64());
-    let made = server.network("b", json!({})).await;
-    let heard = stream.next().await.unwrap();
-    assert_eq!(heard.data, made);
-    assert_eq!(heard.id, made["meta"]["revision"].as_u64());
+    let created = server.network("b", json!({})).await;
+    let event = stream.next().await.unwrap();
+    assert_eq!(event.data, created);
+    assert_eq!(event.id, created["meta"]["revision"].as_u64());
     server.delete(&format!("{NETWORKS}/b")).await;
     let gone = stream.next().await.unwrap();
     assert_eq!(gone.name, "gone");
     let named = json!({
-        "kind": "network", "project": "default", "name": "b", "uid": made["meta"]["uid"],
+        "kind": "network", "project": "default", "name": "b", "uid": created["meta"]["uid"],
     });
     assert_eq!(gone.data, named);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_resumes_where_it_was() {
+async fn watch_resumes_from_a_revision() {
     let server = Server::start().await;
     let mut stream = server.sse(&format!("{NETWORKS}?watch=true")).await;
     let seen = stream.until("synced").await.id.unwrap();
@@ -86,35 +86,35 @@ async fn a_watch_resumes_where_it_was() {
             assert_eq!(stream.next().await.unwrap().data["meta"]["name"], name);
         }
     }
-    // A revision that never was: the store was made anew.
+    // A revision from the future means that the store was recreated.
     let mut stream = server.sse(&format!("{NETWORKS}?watch=true&from=999999")).await;
     assert_eq!(stream.next().await.unwrap().name, "reset");
     stream.until("synced").await;
 }
 
-/// A node that lacks what others have committed, until it is asked to catch up.
-struct Behind {
+/// A node that misses a committed transaction until it is asked to catch up.
+struct LaggingNode {
     store: Arc<MemStore>,
-    lacks: Mutex<Option<Txn>>,
-    /// Nobody leads.
-    lost: AtomicBool,
+    missing: Mutex<Option<Txn>>,
+    /// The cluster has no leader.
+    no_leader: AtomicBool,
 }
 
 #[async_trait]
-impl Cluster for Behind {
+impl Cluster for LaggingNode {
     async fn view(&self) -> ClusterView {
         ClusterView::of(None, 0, Vec::new())
     }
 
     async fn invite(&self, _loopback: bool) -> Result<Invite> {
-        Err(Error::unsupported("nobody joins here"))
+        Err(Error::unsupported("joining is not supported"))
     }
 
     async fn catch_up(&self) -> bool {
-        if self.lost.load(Ordering::Relaxed) {
+        if self.no_leader.load(Ordering::Relaxed) {
             return false;
         }
-        let lacked = self.lacks.lock().unwrap().take();
+        let lacked = self.missing.lock().unwrap().take();
         if let Some(txn) = lacked {
             self.store.commit(txn).await.unwrap();
         }
@@ -123,17 +123,18 @@ impl Cluster for Behind {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_that_goes_on_at_a_node_that_is_behind_does_not_go_back() {
+async fn watch_resumed_on_a_lagging_node_waits_for_it_to_catch_up() {
     let store = Server::start().await.store;
     let value = serde_json::value::to_raw_value(&1).unwrap();
-    let put = Put { key: "told/elsewhere".into(), value, index: Vec::new() };
-    let lacks = Mutex::new(Some(Txn { puts: vec![put], ..Txn::new() }));
-    let behind = Arc::new(Behind { store: store.clone(), lacks, lost: AtomicBool::new(true) });
-    let given = behind.clone();
+    let put = Put { key: "committed/elsewhere".into(), value, index: Vec::new() };
+    let missing = Mutex::new(Some(Txn { puts: vec![put], ..Txn::new() }));
+    let lagging =
+        Arc::new(LaggingNode { store: store.clone(), missing, no_leader: AtomicBool::new(true) });
+    let given = lagging.clone();
     let server = Server::start_on(store.clone(), |config| config.cluster = given).await;
     let path = format!("{NETWORKS}?watch=true&from={}", store.snapshot().revision() + 1);
     server.get(&path).await.problem(503, "");
-    behind.lost.store(false, Ordering::Relaxed);
+    lagging.no_leader.store(false, Ordering::Relaxed);
     let mut stream = server.sse(&path).await;
     server.network("new", json!({})).await;
     let first = stream.next().await.unwrap();
@@ -141,7 +142,7 @@ async fn a_watch_that_goes_on_at_a_node_that_is_behind_does_not_go_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_label_watch_tells_who_leaves() {
+async fn label_watch_reports_objects_that_stop_matching() {
     let server = Server::start().await;
     for name in ["a", "b"] {
         server.network(name, json!({ "tier": "x", "zone": "1" })).await;
@@ -180,26 +181,25 @@ async fn a_watch_is_free_of_gaps_also_when_it_falls_behind() {
             }
         }
     }
-    let wanted = truth(&server).await;
-    let mut belief = Belief::default();
+    let wanted = list_revisions(&server).await;
+    let mut cache = WatchCache::default();
     let mut reset = false;
-    // The listing before `synced` was already read: hear the whole story from a fresh start too.
-    let mut behind = server.sse(&format!("{path}&from={start}")).await;
-    for (stream, told_reset) in [(&mut stream, &mut false), (&mut behind, &mut reset)] {
-        belief.0 =
-            BTreeMap::from([("user".to_owned(), belief.0.get("user").copied().unwrap_or(1))]);
+    // Also resume a second watch from the first revision, which is compacted by now.
+    let mut lagging = server.sse(&format!("{path}&from={start}")).await;
+    for (stream, saw_reset) in [(&mut stream, &mut false), (&mut lagging, &mut reset)] {
+        cache.0 = BTreeMap::from([("user".to_owned(), cache.0.get("user").copied().unwrap_or(1))]);
         let end = *wanted.values().max().unwrap();
         loop {
             let event = stream.next().await.expect("the stream ended");
-            *told_reset |= event.name == "reset";
-            belief.hear(&event);
+            *saw_reset |= event.name == "reset";
+            cache.apply(&event);
             let at_end = event.id.is_some_and(|id| id >= end);
-            if at_end && belief.0 == wanted {
+            if at_end && cache.0 == wanted {
                 break;
             }
         }
     }
-    assert!(reset, "the history reached back: the test wrote too little");
+    assert!(reset, "the history was not compacted: the test wrote too little");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -209,12 +209,12 @@ async fn one_stream_carries_kinds_events_and_progress() {
     stream.until("synced").await;
     let draft = json!({ "meta": { "name": "web" }, "spec": {} });
     let vm = server.post(VMS, draft).await.expect(StatusCode::CREATED);
-    let (mut kinds, mut told) = (Vec::new(), false);
-    while kinds.len() < 2 || !told {
+    let (mut kinds, mut saw_event) = (Vec::new(), false);
+    while kinds.len() < 2 || !saw_event {
         let event = stream.next().await.unwrap();
         match event.name.as_str() {
             "object" => kinds.push(event.data["kind"].as_str().unwrap().to_owned()),
-            "event" => told |= event.data["object"]["name"] == "web",
+            "event" => saw_event |= event.data["object"]["name"] == "web",
             _ => {}
         }
     }
@@ -225,7 +225,7 @@ async fn one_stream_carries_kinds_events_and_progress() {
     let uid = vm["meta"]["uid"].as_str().unwrap().parse().unwrap();
     let live = Live::at(step::START, 3, 7);
     server.gateway.live.lock().unwrap().insert(uid, live);
-    server.gateway.moved.send_modify(|n| *n += 1);
+    server.gateway.progress_changes.send_modify(|n| *n += 1);
     let event = stream.until("live").await;
     assert_eq!(
         event.data["live"],
@@ -239,12 +239,12 @@ async fn one_stream_carries_kinds_events_and_progress() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_of_events_tells_what_its_list_would() {
+async fn event_stream_applies_the_same_filter_as_the_list() {
     let server = Server::start().await;
     let events = "/v1/projects/default/events";
     let mut own = server.sse(&format!("{events}?watch=true")).await;
     let mut of_b = server.sse(&format!("{events}?watch=true&object=network/b")).await;
-    // About no project.
+    // An event that belongs to no project.
     server.new_token("ci").await;
     server.network("a", json!({})).await;
     server.network("b", json!({})).await;

@@ -7,43 +7,46 @@ use novacron_lab::Postgres;
 use novacron_model::{Seconds, Time};
 use tokio::sync::mpsc;
 
-use crate::state::{actors, embedded, live, lived, verify};
+use crate::state::{actors, append_entries, embedded, store_with_entries, verify};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mirror_catches_up_with_whatever_happens_to_its_server() {
-    let (folder, store, server) =
-        (tempfile::tempdir().unwrap(), lived("ana", 40).await, Postgres::start().unwrap());
-    let keeper = HistorySync::new(embedded(&folder).await, store.clone(), || Time(7), Seconds(0));
-    let (keeping, mirroring, url) = (keeper.clone(), keeper.clone(), server.url());
-    let (told, mut standing) = mpsc::unbounded_channel();
-    let keeping = tokio::spawn(async move { keeping.run().await });
+async fn mirror_catches_up_after_a_crash_or_restore() {
+    let (dir, store, server) = (
+        tempfile::tempdir().unwrap(),
+        store_with_entries("ana", 40).await,
+        Postgres::start().unwrap(),
+    );
+    let sync = HistorySync::new(embedded(&dir).await, store.clone(), || Time(7), Seconds(0));
+    let (sync_task, mirroring, url) = (sync.clone(), sync.clone(), server.url());
+    let (sender, mut statuses) = mpsc::unbounded_channel();
+    let sync_task = tokio::spawn(async move { sync_task.run().await });
     let mirroring = tokio::spawn(async move {
-        mirror(&mirroring, &url, move |standing| told.send(standing).unwrap()).await;
+        mirror(&mirroring, &url, move |status| sender.send(status).unwrap()).await;
     });
-    reaches(&server, 40).await;
+    wait_for_entries(&server, 40).await;
     server.dump().unwrap();
 
     server.kill().unwrap();
-    live(&store, "ana", 30, 10_000).await;
-    assert!(matches!(standing.recv().await, Some(MirrorStatus::Fails(_))));
+    append_entries(&store, "ana", 30, 10_000).await;
+    assert!(matches!(statuses.recv().await, Some(MirrorStatus::Failing(_))));
     server.run().unwrap();
-    assert_eq!(standing.recv().await, Some(MirrorStatus::Recovered));
-    reaches(&server, 70).await;
+    assert_eq!(statuses.recv().await, Some(MirrorStatus::Recovered));
+    wait_for_entries(&server, 70).await;
 
     server.restore().unwrap();
-    live(&store, "ana", 1, 10_000).await;
-    reaches(&server, 71).await;
+    append_entries(&store, "ana", 1, 10_000).await;
+    wait_for_entries(&server, 71).await;
 
     let database = Database::url(&server.url()).await.unwrap();
     assert_eq!(verify(&database).await.faults, []);
     assert_eq!(actors(&database).await, vec!["ana"; 71]);
     mirroring.abort();
     store.close();
-    keeping.await.unwrap();
+    sync_task.await.unwrap();
 }
 
 /// Waits until the server has this many entries.
-async fn reaches(server: &Postgres, count: u64) {
+async fn wait_for_entries(server: &Postgres, count: u64) {
     loop {
         if let Ok(database) = Database::url(&server.url()).await {
             let newest = database.newest(novacron_model::monitoring::history::Stream::Audit).await;

@@ -39,30 +39,31 @@ pub fn entry(actor: &str, action: &str, vm: &str, day: i64) -> AuditEntry {
     }
 }
 
-/// Commits entries for `count` further days; `who` distinguishes one state from another.
-pub async fn live(store: &MemStore, who: &str, count: i64, keep: u64) {
+/// Commits entries for `count` further days; `actor` distinguishes one state from another.
+pub async fn append_entries(store: &MemStore, actor: &str, count: i64, keep: u64) {
     let first = i64::try_from(store.snapshot().stream_next(audit::STREAM)).unwrap();
     let mut txn = Txn::new();
     for day in first..first + count {
-        txn.tell(audit::STREAM, keep, &entry(who, "vm.start", &format!("v{day}"), day)).unwrap();
+        txn.append_entry(audit::STREAM, keep, &entry(actor, "vm.start", &format!("v{day}"), day))
+            .unwrap();
     }
     store.commit(txn).await.unwrap();
 }
 
-pub async fn lived(who: &str, count: i64) -> Arc<MemStore> {
+pub async fn store_with_entries(actor: &str, count: i64) -> Arc<MemStore> {
     let store = Arc::new(MemStore::new());
-    live(&store, who, count, 10_000).await;
+    append_entries(&store, actor, count, 10_000).await;
     store
 }
 
 /// The path of [`embedded`]'s file; it has characters that a URL must escape.
-pub fn file(folder: &TempDir) -> PathBuf {
-    folder.path().join("so ä? 100%.sqlite")
+pub fn file(dir: &TempDir) -> PathBuf {
+    dir.path().join("so ä? 100%.sqlite")
 }
 
 /// A database in a temporary directory.
-pub async fn embedded(folder: &TempDir) -> Database {
-    let database = Database::file(&file(folder)).await.unwrap();
+pub async fn embedded(dir: &TempDir) -> Database {
+    let database = Database::file(&file(dir)).await.unwrap();
     database.migrate_up().await.unwrap();
     database
 }
@@ -75,8 +76,8 @@ pub async fn run(file: &Path, sql: &str) {
     pool.close().await;
 }
 
-pub async fn copy(at: &Snapshot, to: &Database) -> usize {
-    novacron_history::copy(at, to, Stream::Audit, Time(7)).await.unwrap()
+pub async fn copy(state: &Snapshot, to: &Database) -> usize {
+    novacron_history::copy(state, to, Stream::Audit, Time(7)).await.unwrap()
 }
 
 /// Verifies all entries of a database, wherever they start.
@@ -86,7 +87,7 @@ pub async fn verify(database: &Database) -> Verification {
 
 /// The actors of the stored entries, oldest first.
 pub async fn actors(database: &Database) -> Vec<String> {
-    let lines = database.after(Stream::Audit, 0, 100_000).await.unwrap();
+    let entries = database.after(Stream::Audit, 0, 100_000).await.unwrap();
     let read = |text: &str| serde_json::from_str::<AuditEntry>(text).unwrap();
-    lines.iter().map(|line| read(line.entry.get()).actor).collect()
+    entries.iter().map(|chained| read(chained.entry.get()).actor).collect()
 }

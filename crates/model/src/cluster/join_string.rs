@@ -51,7 +51,7 @@ impl JoinString {
 /// Never shows the secret.
 impl fmt::Debug for JoinString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Invitation")
+        f.debug_struct("JoinString")
             .field("address", &self.address)
             .field("fingerprint", &self.fingerprint)
             .finish_non_exhaustive()
@@ -120,48 +120,50 @@ fn unhex(text: &str) -> Option<Vec<u8>> {
     if !digits || text.len() != 2 * HASH_BYTES {
         return None;
     }
-    (0..HASH_BYTES).map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()).collect()
+    (0..HASH_BYTES)
+        .map(|index| u8::from_str_radix(&text[2 * index..2 * index + 2], 16).ok())
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn invitation() -> JoinString {
+    fn join_string() -> JoinString {
         let fingerprint = "AB:".repeat(31) + "cd";
         JoinString::new("10.0.0.1:7601", &fingerprint, "s3cret").unwrap()
     }
 
     #[test]
-    fn an_invitation_survives_the_way() {
-        let text = invitation().to_string();
+    fn join_string_round_trips() {
+        let text = join_string().to_string();
         assert!(text.starts_with(PREFIX) && text.len() < 110, "{text}");
-        assert_eq!(format!(" {text}\n").parse(), Ok(invitation()));
-        assert_eq!(invitation().fingerprint, "ab".repeat(31) + "cd");
-        assert!(!format!("{:?}", invitation()).contains("s3cret"));
+        assert_eq!(format!(" {text}\n").parse(), Ok(join_string()));
+        assert_eq!(join_string().fingerprint, "ab".repeat(31) + "cd");
+        assert!(!format!("{:?}", join_string()).contains("s3cret"));
     }
 
     #[test]
-    fn a_slip_of_the_hand_is_told_as_such() {
-        let text = invitation().to_string();
+    fn truncated_or_mistyped_string_is_rejected() {
+        let text = join_string().to_string();
         for cut in PREFIX.len()..text.len() {
             let error = text[..cut].parse::<JoinString>().unwrap_err();
             assert_eq!(error.message, "the join token is truncated or mistyped", "{cut}");
         }
-        for at in PREFIX.len()..text.len() {
+        for index in PREFIX.len()..text.len() {
             let mut wrong = text.clone();
-            let other = if &text[at..=at] == "A" { "B" } else { "A" };
-            wrong.replace_range(at..=at, other);
-            assert!(wrong.parse::<JoinString>().is_err(), "{at}");
+            let other = if &text[index..=index] == "A" { "B" } else { "A" };
+            wrong.replace_range(index..=index, other);
+            assert!(wrong.parse::<JoinString>().is_err(), "{index}");
         }
-        for stranger in ["", "novacron_abc", "novacron-join", "https://n1:7600"] {
-            let error = stranger.parse::<JoinString>().unwrap_err();
-            assert!(error.message.contains("begins with"), "{stranger}");
+        for invalid in ["", "novacron_abc", "novacron-join", "https://n1:7600"] {
+            let error = invalid.parse::<JoinString>().unwrap_err();
+            assert!(error.message.contains("begins with"), "{invalid}");
         }
     }
 
     #[test]
-    fn another_form_is_not_taken_for_damage() {
+    fn unknown_format_version_is_unsupported() {
         let mut bytes = vec![2, 7, 7];
         let sum = checksum(&bytes);
         bytes.extend(sum);

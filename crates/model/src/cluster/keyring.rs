@@ -27,7 +27,7 @@ impl Keyring {
     }
 
     pub fn to_bytes(&self) -> Vec<u8> {
-        self.with(|keys| keys.iter().flat_map(|key| *key.as_bytes()).collect())
+        self.with_keys(|keys| keys.iter().flat_map(|key| *key.as_bytes()).collect())
     }
 
     pub fn add(&self, key: DataKey) {
@@ -36,7 +36,7 @@ impl Keyring {
 
     /// The key with this [`DataKey::id`]; without one, the cluster's first.
     pub fn find(&self, id: Option<&str>) -> Option<DataKey> {
-        self.with(|keys| match id {
+        self.with_keys(|keys| match id {
             Some(id) => keys.iter().rfind(|key| key.id() == id).cloned(),
             None => keys.first().cloned(),
         })
@@ -44,13 +44,13 @@ impl Keyring {
 
     /// Decrypts a secret with whichever key sealed it.
     pub fn open(&self, secret: &Secret) -> Result<String> {
-        let opened = self.with(|keys| keys.iter().rev().find_map(|key| key.open(secret).ok()));
+        let opened = self.with_keys(|keys| keys.iter().rev().find_map(|key| key.open(secret).ok()));
         opened
             .ok_or_else(|| Error::internal("no data key on this node can decrypt a sealed secret"))
     }
 
-    fn with<T>(&self, look: impl FnOnce(&[DataKey]) -> T) -> T {
-        look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    fn with_keys<T>(&self, read: impl FnOnce(&[DataKey]) -> T) -> T {
+        read(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ring_opens_what_any_of_its_keys_has_sealed() {
+    fn keyring_decrypts_with_any_of_its_keys() {
         let [old, new, foreign] = [1, 2, 3].map(|byte| DataKey::new([byte; 32]));
         let seal = |key: &DataKey| key.seal(&Secret::Plain("x".into()), [0; 24]).unwrap();
         let ring = Keyring::from(old.clone());

@@ -35,9 +35,9 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// The lease that results from a request sent at time `at`.
-    pub fn asked_for(number: u64, at: Duration) -> Self {
-        Self { number, until: at + LEASE }
+    /// The lease that results from a request sent at time `sent`.
+    pub fn requested_at(number: u64, sent: Duration) -> Self {
+        Self { number, until: sent + LEASE }
     }
 
     /// The fence deadline: guests that run under this lease are killed from this time on.
@@ -52,8 +52,8 @@ impl Lease {
 }
 
 /// How long to wait until a period measured on another clock has certainly expired.
-pub fn with_clock_drift(right: Duration) -> Duration {
-    right + right * 3 / 100
+pub fn with_clock_drift(period: Duration) -> Duration {
+    period + period * 3 / 100
 }
 
 #[cfg(test)]
@@ -61,17 +61,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_counts_from_when_it_was_asked_for() {
-        let lease = Lease::asked_for(1, Duration::from_secs(10));
+    fn lease_counts_from_its_request() {
+        let lease = Lease::requested_at(1, Duration::from_secs(10));
         assert!(lease.holds(Duration::from_millis(14_299)));
-        assert!(!lease.holds(Duration::from_millis(14_300)), "guests need time to be gone");
+        assert!(!lease.holds(Duration::from_millis(14_300)), "guests need time to exit");
         assert_eq!(lease.until, Duration::from_secs(15));
     }
 
     #[test]
-    fn a_slow_clock_has_run_down_before_a_fast_one_says_so() {
-        for right in [LEASE, Duration::from_mins(2)] {
-            let (slow, fast) = (right * 101 / 100, with_clock_drift(right) * 99 / 100);
+    fn drift_margin_covers_slow_and_fast_clocks() {
+        for period in [LEASE, Duration::from_mins(2)] {
+            let (slow, fast) = (period * 101 / 100, with_clock_drift(period) * 99 / 100);
             assert!(slow < fast, "{slow:?} {fast:?}");
         }
     }

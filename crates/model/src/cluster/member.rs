@@ -90,28 +90,28 @@ pub struct Awaited {
 /// Validates `HOST:PORT`, where the host is a name, an IPv4 address or a bracketed IPv6 address.
 /// Wildcard addresses are rejected because peers cannot connect to them.
 pub fn check_address(field: &str, text: &str) -> Result<()> {
-    let wrong = |why: &str| {
+    let invalid = |why: &str| {
         let shown: String = text.chars().filter(|c| !c.is_control()).take(64).collect();
         Error::invalid(field, format!("\"{shown}\" is not a valid node address: {why}"))
             .hint("write HOST:PORT, such as 10.0.0.1:7601 or [2001:db8::1]:7601")
     };
-    let (host, port) = text.rsplit_once(':').ok_or_else(|| wrong("the port is missing"))?;
+    let (host, port) = text.rsplit_once(':').ok_or_else(|| invalid("the port is missing"))?;
     let digits = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
     if !digits || port.parse::<u16>().unwrap_or(0) == 0 {
-        return Err(wrong("the port is not a number from 1 to 65535"));
+        return Err(invalid("the port is not a number from 1 to 65535"));
     }
     let unspecified = if let Some(inner) = host.strip_prefix('[') {
-        let inner = inner.strip_suffix(']').ok_or_else(|| wrong("a bracket is missing"))?;
-        inner.parse::<Ipv6Addr>().map_err(|_| wrong("not an IPv6 address"))?.is_unspecified()
+        let inner = inner.strip_suffix(']').ok_or_else(|| invalid("a bracket is missing"))?;
+        inner.parse::<Ipv6Addr>().map_err(|_| invalid("not an IPv6 address"))?.is_unspecified()
     } else if let Ok(address) = host.parse::<Ipv4Addr>() {
         address.is_unspecified()
     } else if is_host_name(host) {
         false
     } else {
-        return Err(wrong("not a name and not an IP address"));
+        return Err(invalid("not a name and not an IP address"));
     };
     if unspecified {
-        return Err(wrong("it is a wildcard address"));
+        return Err(invalid("it is a wildcard address"));
     }
     Ok(())
 }
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_lead_to_one_machine() {
+    fn only_connectable_addresses_are_valid() {
         for good in ["10.0.0.1:7601", "[2001:db8::1]:7601", "n1.example.org:1", "n1:65535"] {
             assert_eq!(check_address("address", good), Ok(()), "{good}");
         }

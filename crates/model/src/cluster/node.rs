@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::compute::cpu_set::CpuSet;
-use crate::compute::vm::{Cpu, StopOrder};
+use crate::compute::vm::{Cpu, StopOptions};
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
@@ -90,7 +90,7 @@ pub struct NodeStatus {
     pub fence: Option<Fence>,
     /// The node's daemon is restarting. Writer: the node's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub absence: Option<Absence>,
+    pub absence: Option<PlannedRestart>,
     /// Writer: admission of `stop-guests` and `start-guests`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
@@ -129,7 +129,8 @@ pub struct Fence {
 /// A planned restart of a node's daemon. Meanwhile its guests keep running and the node is not
 /// marked lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Absence {
+#[schema(as = Absence)]
+pub struct PlannedRestart {
     /// Maximum duration.
     pub seconds: Seconds,
 }
@@ -144,7 +145,7 @@ pub struct Hold {
     pub boot_id: String,
     pub since: Time,
     /// How guests are shut down.
-    pub stop: StopOrder,
+    pub stop: StopOptions,
     /// The hold was released by `start-guests`.
     #[serde(default)]
     pub released: bool,
@@ -167,7 +168,7 @@ pub struct Maintenance {
     pub at_once: u32,
     /// How to stop guests that cannot migrate; if absent, they keep running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stop: Option<StopOrder>,
+    pub stop: Option<StopOptions>,
     /// Maintenance has ended: the node accepts VMs, and the drained VMs migrate back.
     #[serde(default)]
     pub returning: bool,

@@ -71,17 +71,17 @@ impl FromIterator<u32> for CpuSet {
 impl fmt::Display for CpuSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rest = self.0.iter().copied().peekable();
-        let mut between = "";
+        let mut separator = "";
         while let Some(first) = rest.next() {
             let mut last = first;
             while let Some(next) = rest.next_if_eq(&(last + 1)) {
                 last = next;
             }
-            write!(f, "{between}{first}")?;
+            write!(f, "{separator}{first}")?;
             if last > first {
                 write!(f, "-{last}")?;
             }
-            between = ",";
+            separator = ",";
         }
         Ok(())
     }
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cpus_are_written_as_the_kernel_does() {
+    fn cpu_sets_use_the_kernel_list_format() {
         for text in ["", "0", "0-3", "0-3,8", "1,3,5-6"] {
             let cpus: CpuSet = text.parse().unwrap();
             assert_eq!(cpus.to_string(), text);

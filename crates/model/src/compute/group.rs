@@ -22,7 +22,7 @@ pub struct GroupSpec {
     pub policy: GroupPolicy,
     /// The topology domain that the rule applies to.
     #[serde(default)]
-    pub over: GroupPlace,
+    pub over: GroupTopology,
     /// Soft rule: violate it rather than leave a VM pending.
     #[serde(default)]
     pub preferred: bool,
@@ -39,7 +39,8 @@ pub enum GroupPolicy {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum GroupPlace {
+#[schema(as = GroupPlace)]
+pub enum GroupTopology {
     #[default]
     Node,
     Zone,

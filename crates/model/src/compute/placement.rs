@@ -44,14 +44,16 @@ pub struct Score {
 
 /// A dry run that shows where a node's VMs would be placed without that node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Rehearsal {
+#[schema(as = Rehearsal)]
+pub struct PlacementDryRun {
     pub summary: String,
     /// In placement order.
-    pub vms: Vec<Rehearsed>,
+    pub vms: Vec<DryRunVm>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Rehearsed {
+#[schema(as = Rehearsed)]
+pub struct DryRunVm {
     pub vm: ObjectRef,
     /// The VM's new node; absent if no node fits.
     #[serde(default, skip_serializing_if = "Option::is_none")]

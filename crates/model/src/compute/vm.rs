@@ -1,8 +1,8 @@
 //! Virtual machines.
 //!
-//! `spec.run` is the desired run state. One-shot verbs (restart, reset) are *orders*: counters that
-//! admission increments and the agent catches up with. This makes them idempotent, and none is lost
-//! in a crash.
+//! `spec.run` is the desired run state. One-shot verbs (restart, reset) are counters in
+//! `status.orders` that admission increments and the agent catches up with. This makes them
+//! idempotent, and none is lost in a crash.
 //!
 //! ```text
 //!  pending ─▶ creating ─▶ starting ─▶ running ◀─▶ paused
@@ -37,14 +37,14 @@ pub use cloud_init::CloudInit;
 pub use cpu::{Cpu, CpuModel};
 pub use device::{Disk, Nic, PortForward, Protocol};
 pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
-pub use live::{BegunChange, LiveChange};
+pub use live::{LiveChange, StartedChange};
 pub use migration::{
-    Left, LeftFile, Migration, MigrationMethod, MigrationMode, MigrationSide, MigrationStep,
-    MovingDisk, Passage, SideState,
+    LeftoverFile, MigratingDisk, Migration, MigrationCleanup, MigrationMethod, MigrationMode,
+    MigrationSide, MigrationStats, MigrationStep, SideState,
 };
 pub use numa::{CellShare, NumaPolicy};
 pub use runtime::{
-    Exit, ExitCause, Failure, GuestAgent, NicState, OrdersDone, RefusedChange, Runtime,
+    CompletedRequests, Exit, ExitCause, Failure, GuestAgent, NicState, RefusedChange, Runtime,
 };
 pub use schedule::{ScheduleStatus, SnapshotSchedule};
 
@@ -60,11 +60,13 @@ impl Kind for Vm {
 
     fn summarize(meta: &Meta, spec: &VmSpec, status: &mut VmStatus) {
         status.pending = hardware::pending(spec, status.runtime.as_ref());
-        // Why it has no node, or what is wrong with the one it has.
+        // Why the VM is unscheduled, or what is wrong with its node.
         let placed = status.placement.as_ref().and_then(|placement| placement.reason.clone());
         (status.state, status.reason) = match (&status.runtime, &status.placement) {
             _ if meta.deleting.is_some() => (VmState::Deleting, None),
-            (Some(runtime), Some(now)) if runtime.is_stale(now) && !status.is_handed_over() => {
+            (Some(runtime), Some(placement))
+                if runtime.is_stale(placement) && !status.is_switched_over() =>
+            {
                 (VmState::Starting, None)
             }
             (Some(runtime), _) => (runtime.state, placed.or_else(|| runtime.reason.clone())),
@@ -136,7 +138,7 @@ pub struct VmSpec {
     /// Restricts the nodes that the VM may run on; unrestricted by default. Applies at scheduling
     /// time only: a placed VM is not moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub on: Option<On>,
+    pub on: Option<VmNodeSelector>,
     /// Protects the VM from deletion.
     #[serde(default)]
     pub protected: bool,
@@ -181,7 +183,8 @@ impl Default for VmSpec {
 
 /// A VM's node selector.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct On {
+#[schema(as = On)]
+pub struct VmNodeSelector {
     /// The zone that the node must be in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Name>,
@@ -201,7 +204,7 @@ fn default_memory() -> Bytes {
     Bytes::gib(2)
 }
 
-/// Size of a root disk unless the image is larger or the user says otherwise.
+/// Default size of a root disk, unless the image is larger.
 pub const ROOT_DISK: Bytes = Bytes::gib(10);
 
 /// The desired run state of a VM.
@@ -254,7 +257,7 @@ pub struct VmStatus {
     pub placement: Option<Placement>,
     /// Writer: admission of the verbs.
     #[serde(default)]
-    pub orders: Orders,
+    pub orders: RequestCounters,
     /// Writer: the agent of `placement.node`.
     #[serde(default)]
     pub runtime: Option<Runtime>,
@@ -272,16 +275,16 @@ pub struct VmStatus {
     pub arrival: Option<MigrationSide>,
     /// Nodes that still have to clean up after a migration of this VM.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub left: Vec<Left>,
+    pub left: Vec<MigrationCleanup>,
     /// The VM was moved or stopped for maintenance of its node. Writer: the maintenance controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub away: Option<Away>,
+    pub away: Option<DrainRecord>,
 }
 
 impl VmStatus {
     /// Whether a running guest was live-migrated to the current placement, so that the runtime
     /// status from the previous node is still valid.
-    pub fn is_handed_over(&self) -> bool {
+    pub fn is_switched_over(&self) -> bool {
         self.migration.as_ref().is_some_and(|it| it.step == MigrationStep::Resume && !it.still)
     }
 }
@@ -313,7 +316,8 @@ impl fmt::Display for VmState {
 
 /// What a node drain did to a VM, recorded so that it can be reverted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Away {
+#[schema(as = Away)]
+pub struct DrainRecord {
     /// The node that the VM returns to.
     pub home: Name,
     /// The VM's epoch after the drain moved it. A later epoch means that it was moved again since,
@@ -363,14 +367,15 @@ pub struct Placement {
 impl Placement {
     /// Whether a guest started on this node under `epoch` may keep running: it belongs to this
     /// placement, possibly from before a recovery.
-    pub fn is_of(&self, epoch: u64) -> bool {
+    pub fn owns_epoch(&self, epoch: u64) -> bool {
         epoch <= self.epoch && epoch % ERA == self.epoch % ERA
     }
 }
 
 /// Request counters for one-shot verbs. The agent compares each with `runtime.done`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Orders {
+#[schema(as = Orders)]
+pub struct RequestCounters {
     #[serde(default)]
     pub restart: u64,
     #[serde(default)]
@@ -385,11 +390,12 @@ pub struct Orders {
     pub restore_at: Option<Time>,
     /// Options of the last stop or restart request.
     #[serde(default)]
-    pub stop: StopOrder,
+    pub stop: StopOptions,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct StopOrder {
+#[schema(as = StopOrder)]
+pub struct StopOptions {
     /// How long to wait for the guest after pressing the power button.
     #[serde(default = "stop_timeout")]
     pub timeout: Seconds,
@@ -399,7 +405,7 @@ pub struct StopOrder {
     pub force: bool,
 }
 
-impl Default for StopOrder {
+impl Default for StopOptions {
     fn default() -> Self {
         Self { timeout: stop_timeout(), force: false }
     }

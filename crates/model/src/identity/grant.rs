@@ -12,7 +12,7 @@ use crate::tenancy::project::ProjectName;
 pub const GRANTEE_INDEX: &str = "grantee";
 /// Index of grants by the uid of their organization or project. A grant does not apply to a later
 /// object of the same name, which has another uid.
-pub const PLACE_INDEX: &str = "granted-on";
+pub const GRANT_SCOPE_INDEX: &str = "granted-on";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grant;

@@ -8,11 +8,11 @@ const CHARS_MIN: usize = 12;
 /// Upper bound on the input to the password hash.
 const BYTES_MAX: usize = 1024;
 /// Minimum number of distinct characters that remain after removing common words.
-const OWN_MIN: usize = 5;
+const DISTINCT_MIN: usize = 5;
 /// Common password words and keyboard sequences, longest first.
 const COMMON: &str = include_str!("password/common.txt");
 /// Common character substitutions: (substitute, letter).
-const WRITTEN: [(char, char); 8] = [
+const SUBSTITUTIONS: [(char, char); 8] = [
     ('@', 'a'),
     ('4', 'a'),
     ('3', 'e'),
@@ -35,10 +35,10 @@ pub fn check(field: &str, password: &str, user: &str) -> Result<()> {
         return Err(Error::invalid(field, format!("a password has at most {BYTES_MAX} bytes")));
     }
     let plain = password.to_lowercase();
-    let read = WRITTEN.iter().fold(plain.clone(), |text, (sign, letter)| {
-        text.replace(*sign, letter.encode_utf8(&mut [0; 4]))
+    let normalized = SUBSTITUTIONS.iter().fold(plain.clone(), |text, (symbol, letter)| {
+        text.replace(*symbol, letter.encode_utf8(&mut [0; 4]))
     });
-    if own(&plain, user).min(own(&read, user)) < OWN_MIN {
+    if distinct_chars(&plain, user).min(distinct_chars(&normalized, user)) < DISTINCT_MIN {
         let message = "this password is too common: it consists of common words, keyboard \
             sequences or the user name";
         return Err(Error::invalid(field, message).hint("add some less common words"));
@@ -47,7 +47,7 @@ pub fn check(field: &str, password: &str, user: &str) -> Result<()> {
 }
 
 /// Counts the distinct characters that remain after removing common words.
-fn own(password: &str, user: &str) -> usize {
+fn distinct_chars(password: &str, user: &str) -> usize {
     let words = [user].into_iter().chain(COMMON.lines()).filter(|word| word.len() > 2);
     let rest = words.fold(password.to_owned(), |rest, word| rest.replace(word, " "));
     rest.chars().filter(|letter| !letter.is_whitespace()).collect::<BTreeSet<_>>().len()
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn longer_words_are_taken_out_before_their_parts() {
+    fn common_words_are_sorted_longest_first() {
         let lengths: Vec<usize> = COMMON.lines().map(str::len).collect();
         assert!(lengths.is_sorted_by(|longer, shorter| longer >= shorter));
     }

@@ -10,7 +10,7 @@ use crate::tenancy::project::ProjectName;
 use crate::units::{Seconds, Time};
 
 /// The group that matches all users of a provider.
-pub const EVERYBODY: &str = "*";
+pub const ALL_USERS: &str = "*";
 
 /// The error field while the user has not yet approved a device sign-in.
 pub const PENDING: &str = "provider.attempt";
@@ -142,7 +142,8 @@ pub struct SignInAttempt {
 
 /// Completes a sign-in attempt. Browsers add the parameters of the provider's redirect.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ProviderAnswer {
+#[schema(as = ProviderAnswer)]
+pub struct ProviderResponse {
     /// The provider's name; for browsers, the last segment of the redirect path.
     pub name: Name,
     pub attempt: String,
@@ -172,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_http_is_for_loopback_alone() {
+    fn plain_http_is_allowed_only_on_loopback() {
         for good in ["https://sso.example.org/a", "http://127.0.0.1:80/a", "http://[::1]"] {
             assert!(is_confidential(good), "{good}");
         }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::identity::provider::ProviderAnswer;
+use crate::identity::provider::ProviderResponse;
 use crate::identity::user::UserKind;
 use crate::name::Name;
 use crate::units::Time;
@@ -24,7 +24,7 @@ pub struct SignIn {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub provider: Option<ProviderAnswer>,
+    pub provider: Option<ProviderResponse>,
     /// Return tokens instead of setting cookies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tokens: bool,

@@ -60,7 +60,7 @@ impl TokenLimits {
         Self { role: token.role.clone(), project: token.project.clone() }
     }
 
-    pub fn are_any(&self) -> bool {
+    pub fn is_restricted(&self) -> bool {
         self.role.is_some() || self.project.is_some()
     }
 }

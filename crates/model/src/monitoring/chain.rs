@@ -55,14 +55,15 @@ impl FromStr for Hash {
             |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
         let mut hash = [0; 32];
         for (byte, pair) in hash.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-            let (high, low) = digit(pair[0]).zip(digit(pair[1])).ok_or_else(|| no_hash(text))?;
+            let (high, low) =
+                digit(pair[0]).zip(digit(pair[1])).ok_or_else(|| invalid_hash(text))?;
             *byte = (high << 4) | low;
         }
-        if text.len() == 64 { Ok(Self(hash)) } else { Err(no_hash(text)) }
+        if text.len() == 64 { Ok(Self(hash)) } else { Err(invalid_hash(text)) }
     }
 }
 
-fn no_hash(text: &str) -> Error {
+fn invalid_hash(text: &str) -> Error {
     let shown: String = text.chars().filter(|c| !c.is_control()).take(80).collect();
     Error::new(crate::Code::Invalid, format!("\"{shown}\" is not a hash"))
         .hint("a hash has 64 hex digits")
@@ -121,7 +122,8 @@ impl FromStr for Head {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Flaw {
+#[schema(as = Flaw)]
+pub enum FaultKind {
     /// The entries are missing.
     Missing,
     /// The entry's text does not match its hash.
@@ -135,7 +137,7 @@ pub enum Flaw {
 /// A defect in a range of consecutive entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Fault {
-    pub flaw: Flaw,
+    pub flaw: FaultKind,
     pub first: u64,
     pub last: u64,
 }
@@ -143,10 +145,10 @@ pub struct Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (one, many) = match self.flaw {
-            Flaw::Missing => ("is missing", "are missing"),
-            Flaw::Altered => ("was altered", "were altered"),
-            Flaw::Unlinked => ("does not follow", "do not follow each other"),
-            Flaw::Replaced => ("was replaced by another", "were replaced by others"),
+            FaultKind::Missing => ("is missing", "are missing"),
+            FaultKind::Altered => ("was altered", "were altered"),
+            FaultKind::Unlinked => ("does not follow", "do not follow each other"),
+            FaultKind::Replaced => ("was replaced by another", "were replaced by others"),
         };
         match self.last - self.first {
             0 => write!(f, "entry {} {one}", self.first),
@@ -175,7 +177,7 @@ const FAULTS_MAX: usize = 100;
 /// Verifies a chain, oldest entry first.
 #[derive(Debug, Default)]
 pub struct Verifier {
-    seen: Verification,
+    result: Verification,
     /// Checkpoints that the chain must contain.
     expected: Vec<Head>,
 }
@@ -189,52 +191,52 @@ impl Verifier {
     /// any yet.
     pub fn report_missing_prefix(&mut self, first: &ChainEntry) {
         if first.sequence > 1 {
-            self.note(Flaw::Missing, 1, first.sequence - 1);
+            self.record_fault(FaultKind::Missing, 1, first.sequence - 1);
         }
     }
 
-    pub fn look(&mut self, line: &ChainEntry) {
-        let ChainEntry { sequence, former, hash, entry } = line;
-        let before = self.seen.head.filter(|before| before.sequence + 1 == *sequence);
+    pub fn check_entry(&mut self, chained: &ChainEntry) {
+        let ChainEntry { sequence, former, hash, entry } = chained;
+        let before = self.result.head.filter(|before| before.sequence + 1 == *sequence);
         let start = (*sequence == 1).then(Hash::default);
         let known = former.or(before.map(|before| before.hash)).or(start);
-        match (self.seen.head, before) {
+        match (self.result.head, before) {
             (Some(last), None) if last.sequence < *sequence => {
-                self.note(Flaw::Missing, last.sequence + 1, sequence - 1);
+                self.record_fault(FaultKind::Missing, last.sequence + 1, sequence - 1);
             }
-            (Some(_), None) => self.note(Flaw::Unlinked, *sequence, *sequence),
+            (Some(_), None) => self.record_fault(FaultKind::Unlinked, *sequence, *sequence),
             _ => {}
         }
         if known.is_some_and(|known| known.then(entry.get()) != *hash) {
-            self.note(Flaw::Altered, *sequence, *sequence);
+            self.record_fault(FaultKind::Altered, *sequence, *sequence);
         } else if let Some(before) = before.filter(|it| known != Some(it.hash))
-            && self.seen.faults.last().is_none_or(|fault| fault.last < before.sequence)
+            && self.result.faults.last().is_none_or(|fault| fault.last < before.sequence)
         {
-            self.note(Flaw::Unlinked, before.sequence, *sequence);
+            self.record_fault(FaultKind::Unlinked, before.sequence, *sequence);
         }
         if self.expected.iter().any(|it| it.sequence == *sequence && it.hash != *hash) {
-            self.note(Flaw::Replaced, *sequence, *sequence);
+            self.record_fault(FaultKind::Replaced, *sequence, *sequence);
         }
         self.expected.retain(|it| it.sequence != *sequence);
-        self.seen.entries += 1;
-        self.seen.first.get_or_insert(*sequence);
-        self.seen.head = Some(Head { sequence: *sequence, hash: *hash });
+        self.result.entries += 1;
+        self.result.first.get_or_insert(*sequence);
+        self.result.head = Some(Head { sequence: *sequence, hash: *hash });
     }
 
     pub fn end(mut self) -> Verification {
         for Head { sequence, .. } in std::mem::take(&mut self.expected) {
-            let newest = self.seen.head.map_or(0, |head| head.sequence);
-            self.note(
-                Flaw::Missing,
+            let newest = self.result.head.map_or(0, |head| head.sequence);
+            self.record_fault(
+                FaultKind::Missing,
                 if newest < sequence { newest + 1 } else { sequence },
                 sequence,
             );
         }
-        self.seen
+        self.result
     }
 
-    fn note(&mut self, flaw: Flaw, first: u64, last: u64) {
-        let faults = &mut self.seen.faults;
+    fn record_fault(&mut self, flaw: FaultKind, first: u64, last: u64) {
+        let faults = &mut self.result.faults;
         let full = faults.len() == FAULTS_MAX;
         match faults.last_mut() {
             Some(fault) if fault.flaw == flaw && fault.last + 1 == first => fault.last = last,
@@ -250,26 +252,26 @@ mod tests {
 
     fn chain(length: u64) -> Vec<ChainEntry> {
         let mut former = Hash::default();
-        let mut lines = Vec::new();
+        let mut entries = Vec::new();
         for sequence in 1..=length {
             let entry = RawValue::from_string(format!("{{\"n\":{sequence}}}")).unwrap();
             let hash = former.then(entry.get());
-            lines.push(ChainEntry { sequence, former: Some(former), hash, entry: entry.into() });
+            entries.push(ChainEntry { sequence, former: Some(former), hash, entry: entry.into() });
             former = hash;
         }
-        lines
+        entries
     }
 
-    fn look(lines: &[ChainEntry], expected: Vec<Head>) -> Verification {
-        let mut inspection = Verifier::expecting(expected);
-        for line in lines {
-            inspection.look(line);
+    fn verify(entries: &[ChainEntry], expected: Vec<Head>) -> Verification {
+        let mut verifier = Verifier::expecting(expected);
+        for chained in entries {
+            verifier.check_entry(chained);
         }
-        inspection.end()
+        verifier.end()
     }
 
-    fn found(lines: &[ChainEntry]) -> Vec<String> {
-        look(lines, Vec::new()).faults.iter().map(ToString::to_string).collect()
+    fn fault_messages(entries: &[ChainEntry]) -> Vec<String> {
+        verify(entries, Vec::new()).faults.iter().map(ToString::to_string).collect()
     }
 
     fn other() -> Arc<RawValue> {
@@ -277,53 +279,53 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_chain_has_no_faults_wherever_it_begins() {
-        let lines = chain(9);
+    fn intact_chain_verifies_from_any_start() {
+        let entries = chain(9);
         for start in 0..9 {
-            let seen = look(&lines[start..], Vec::new());
-            assert_eq!((seen.entries, seen.faults), (9 - start as u64, Vec::new()));
+            let result = verify(&entries[start..], Vec::new());
+            assert_eq!((result.entries, result.faults), (9 - start as u64, Vec::new()));
         }
         let bare: Vec<ChainEntry> =
-            lines.into_iter().map(|line| ChainEntry { former: None, ..line }).collect();
-        assert_eq!(found(&bare), [""; 0]);
+            entries.into_iter().map(|chained| ChainEntry { former: None, ..chained }).collect();
+        assert_eq!(fault_messages(&bare), [""; 0]);
     }
 
     #[test]
-    fn what_was_removed_altered_or_moved_is_named() {
-        let mut lines = chain(9);
-        lines.drain(3..5);
-        assert_eq!(found(&lines), ["entries 4 to 5 are missing"]);
-        let mut lines = chain(9);
-        lines[0].entry = other();
-        lines[5].entry = other();
-        assert_eq!(found(&lines), ["entry 1 was altered", "entry 6 was altered"]);
+    fn removed_altered_and_moved_entries_are_reported() {
+        let mut entries = chain(9);
+        entries.drain(3..5);
+        assert_eq!(fault_messages(&entries), ["entries 4 to 5 are missing"]);
+        let mut entries = chain(9);
+        entries[0].entry = other();
+        entries[5].entry = other();
+        assert_eq!(fault_messages(&entries), ["entry 1 was altered", "entry 6 was altered"]);
         // If the forged entry has a matching hash, the next entry reveals it.
-        lines = chain(9);
-        lines[5].entry = other();
-        lines[5].hash = lines[4].hash.then(lines[5].entry.get());
-        assert_eq!(found(&lines), ["entries 6 to 7 do not follow each other"]);
-        lines = chain(9);
-        lines.swap(2, 3);
-        (lines[2].sequence, lines[3].sequence) = (3, 4);
-        assert!(!found(&lines).is_empty());
-        lines = chain(9);
-        lines.swap(2, 3);
-        assert!(!found(&lines).is_empty());
+        entries = chain(9);
+        entries[5].entry = other();
+        entries[5].hash = entries[4].hash.then(entries[5].entry.get());
+        assert_eq!(fault_messages(&entries), ["entries 6 to 7 do not follow each other"]);
+        entries = chain(9);
+        entries.swap(2, 3);
+        (entries[2].sequence, entries[3].sequence) = (3, 4);
+        assert!(!fault_messages(&entries).is_empty());
+        entries = chain(9);
+        entries.swap(2, 3);
+        assert!(!fault_messages(&entries).is_empty());
     }
 
     #[test]
-    fn a_noted_head_finds_an_end_that_was_cut_off_and_a_chain_that_was_made_anew() {
-        let lines = chain(9);
-        let head = Head { sequence: 8, hash: lines[7].hash };
+    fn checkpoint_detects_truncation_and_replacement() {
+        let entries = chain(9);
+        let head = Head { sequence: 8, hash: entries[7].hash };
         assert_eq!(head.to_string().parse::<Head>(), Ok(head));
-        assert_eq!(look(&lines, vec![head]).faults, []);
-        let cut = look(&lines[..6], vec![head]).faults;
-        assert_eq!(cut, [Fault { flaw: Flaw::Missing, first: 7, last: 8 }]);
-        let forged = Head { hash: lines[0].hash, ..head };
-        let replaced = look(&lines, vec![forged]).faults;
-        assert_eq!(replaced, [Fault { flaw: Flaw::Replaced, first: 8, last: 8 }]);
-        let gone = look(&lines[8..], vec![head]).faults;
-        assert_eq!(gone, [Fault { flaw: Flaw::Missing, first: 8, last: 8 }]);
+        assert_eq!(verify(&entries, vec![head]).faults, []);
+        let cut = verify(&entries[..6], vec![head]).faults;
+        assert_eq!(cut, [Fault { flaw: FaultKind::Missing, first: 7, last: 8 }]);
+        let forged = Head { hash: entries[0].hash, ..head };
+        let replaced = verify(&entries, vec![forged]).faults;
+        assert_eq!(replaced, [Fault { flaw: FaultKind::Replaced, first: 8, last: 8 }]);
+        let pruned = verify(&entries[8..], vec![head]).faults;
+        assert_eq!(pruned, [Fault { flaw: FaultKind::Missing, first: 8, last: 8 }]);
     }
 
     #[test]

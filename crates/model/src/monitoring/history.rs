@@ -48,13 +48,13 @@ pub struct EntryAttributes {
 impl EntryAttributes {
     /// Extracts the attributes; they are empty for an entry that this version cannot parse.
     pub fn of(stream: Stream, entry: &str) -> Self {
-        let facts = match stream {
+        let attributes = match stream {
             Stream::Audit => serde_json::from_str(entry).map(of_audit),
             Stream::Events => serde_json::from_str(entry).map(of_event),
             Stream::Tasks => serde_json::from_str(entry).map(|task| of_task(&task)),
             Stream::Metering => serde_json::from_str(entry).map(of_meter),
         };
-        facts.unwrap_or_else(|_| Self {
+        attributes.unwrap_or_else(|_| Self {
             time: Time(0),
             level: Level::Info,
             actor: String::new(),
@@ -120,21 +120,24 @@ pub struct Filter {
 }
 
 impl Filter {
-    pub fn matches(&self, facts: &EntryAttributes) -> bool {
-        let about = facts.object.as_ref();
-        let is = |wanted: &Option<String>, own: &str| wanted.as_ref().is_none_or(|it| it == own);
+    pub fn matches(&self, attributes: &EntryAttributes) -> bool {
+        let subject = attributes.object.as_ref();
+        let is =
+            |wanted: &Option<String>, actual: &str| wanted.as_ref().is_none_or(|it| it == actual);
         let of_project = self.project.as_ref().is_none_or(|wanted| {
-            about.and_then(|about| about.project.as_ref()).is_some_and(|own| own.as_str() == wanted)
+            subject
+                .and_then(|subject| subject.project.as_ref())
+                .is_some_and(|actual| actual.as_str() == wanted)
         });
         let of_object = self.object.as_ref().is_none_or(|(kind, name)| {
-            about.is_some_and(|about| about.kind == *kind && about.name == *name)
+            subject.is_some_and(|subject| subject.kind == *kind && subject.name == *name)
         });
         of_project
             && of_object
-            && is(&self.actor, &facts.actor)
-            && is(&self.action, &facts.action)
-            && self.level.is_none_or(|level| facts.level >= level)
-            && self.since.is_none_or(|since| facts.time >= since)
-            && self.until.is_none_or(|until| facts.time < until)
+            && is(&self.actor, &attributes.actor)
+            && is(&self.action, &attributes.action)
+            && self.level.is_none_or(|level| attributes.level >= level)
+            && self.since.is_none_or(|since| attributes.time >= since)
+            && self.until.is_none_or(|until| attributes.time < until)
     }
 }

@@ -18,7 +18,8 @@ pub const TREND: usize = 60;
 
 /// A metrics sample: current usage, or the mean over one step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Figure {
+#[schema(as = Figure)]
+pub struct MetricSample {
     /// Time of the sample. In a series, the start of the averaged step.
     pub time: Time,
     /// CPU usage in thousandths of a CPU.
@@ -49,7 +50,8 @@ pub struct Figure {
 
 /// Metrics of one VM or node for the last hour.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Figures {
+#[schema(as = Figures)]
+pub struct MetricSeries {
     /// Interval between points. Steps without a measurement have no point.
     pub step: Seconds,
     /// Number of CPUs of the VM or node.
@@ -58,30 +60,32 @@ pub struct Figures {
     pub memory_max: Bytes,
     /// The latest sample; absent unless the VM or node is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub now: Option<Figure>,
+    pub now: Option<MetricSample>,
     /// Oldest first. The last one may still change.
-    pub points: Vec<Figure>,
+    pub points: Vec<MetricSample>,
 }
 
 /// Summary metrics of one VM or node in a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct FigureSummary {
+#[schema(as = FigureSummary)]
+pub struct MetricSummary {
     pub name: Name,
     pub cpus: u32,
     pub memory_max: Bytes,
     /// The latest sample; absent unless the VM or node is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub now: Option<Figure>,
+    pub now: Option<MetricSample>,
     /// CPU usage over the last 15 minutes, one value per step, oldest first; empty if unknown.
     pub trend: Vec<Option<u32>>,
 }
 
 /// The latest metrics of several VMs, or of all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct FigureList {
+#[schema(as = FigureList)]
+pub struct MetricSummaryList {
     /// Interval between the values of a trend.
     pub step: Seconds,
-    pub items: Vec<FigureSummary>,
+    pub items: Vec<MetricSummary>,
 }
 
 /// Cumulative counters of a host or guest. They only increase until it restarts.
@@ -118,9 +122,9 @@ pub struct NetworkCounters {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reading {
     /// Absent unless the VM or node is running.
-    pub now: Option<Figure>,
+    pub now: Option<MetricSample>,
     pub totals: Counters,
-    /// See [`FigureSummary`].
+    /// See [`MetricSummary`].
     pub trend: Vec<Option<u32>>,
 }
 
@@ -128,7 +132,7 @@ pub struct Reading {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MetricHistory {
     /// Absent unless the VM or node is running.
-    pub now: Option<Figure>,
+    pub now: Option<MetricSample>,
     /// Oldest first.
-    pub points: Vec<Figure>,
+    pub points: Vec<MetricSample>,
 }

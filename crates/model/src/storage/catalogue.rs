@@ -108,23 +108,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_and_their_images_have_plain_names() {
+    fn catalogue_entries_map_to_image_names() {
         for (entry, image) in [("debian/12", "debian-12"), ("ubuntu/24.04", "ubuntu-24-04")] {
             assert!(is_entry(entry));
             assert_eq!(image_name(entry), image);
         }
-        for odd in ["debian", "/12", "debian/", "a/b/c", "../etc", "A/b", "a/b c", "a/b\n"] {
-            assert!(!is_entry(odd), "{odd}");
+        for invalid in ["debian", "/12", "debian/", "a/b/c", "../etc", "A/b", "a/b c", "a/b\n"] {
+            assert!(!is_entry(invalid), "{invalid}");
         }
     }
 
     #[test]
-    fn an_image_is_meant_by_its_name_or_by_an_entry() {
+    fn image_reference_is_a_name_or_a_catalogue_entry() {
         let read = |text: &str| serde_json::from_value::<ImageName>(serde_json::json!(text));
         assert_eq!(read("debian-12").unwrap().entry(), None);
         assert_eq!(read("debian/12").unwrap().entry(), Some("debian/12"));
-        for odd in ["", "../etc", "a/b/c", "debian/", "A"] {
-            assert!(read(odd).is_err(), "{odd}");
+        for invalid in ["", "../etc", "a/b/c", "debian/", "A"] {
+            assert!(read(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -77,13 +77,14 @@ pub struct PoolStatus {
     pub nodes: Vec<PoolNode>,
     /// For a shared pool: the node that initializes it. Writer: that node's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub founder: Option<Founder>,
+    pub founder: Option<PoolInitializer>,
 }
 
 /// The node that writes the marker file into a shared pool's directory. No other node writes one: a
 /// node that finds no marker does not have the shared storage mounted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Founder {
+#[schema(as = Founder)]
+pub struct PoolInitializer {
     pub node: Name,
     /// The marker has been written.
     #[serde(default)]
@@ -93,7 +94,7 @@ pub struct Founder {
 impl PoolStatus {
     /// The usage reported by a node.
     pub fn on(&self, node: &str) -> Option<&PoolUsage> {
-        self.nodes.iter().find(|each| each.node.as_str() == node).map(|each| &each.usage)
+        self.nodes.iter().find(|entry| entry.node.as_str() == node).map(|entry| &entry.usage)
     }
 }
 
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_is_what_its_nodes_have_together() {
+    fn pool_usage_is_summed_over_nodes() {
         let status = summarized(vec![on("a", 10, None), on("b", 30, None)]);
         let usage = status.usage.unwrap();
         assert_eq!((usage.total, usage.free), (Bytes(200), Bytes(40)));
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_share_is_counted_once() {
+    fn shared_pool_is_counted_once() {
         let spec = PoolSpec { shared: true, ..PoolSpec::default() };
         let lost = PoolNode { node: Name::new("a").unwrap(), usage: PoolUsage::default() };
         let lost =
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_works_while_it_does_on_one_node_and_says_where_not() {
+    fn pool_is_ready_if_any_node_is_and_reports_failed_nodes() {
         let status = summarized(vec![on("a", 10, None), on("b", 0, Some("gone"))]);
         assert_eq!(status.state, PoolState::Ready);
         assert_eq!(status.reason.as_deref(), Some("node \"b\": gone"));

@@ -88,7 +88,7 @@ pub struct VolumeSource {
 pub(crate) fn default_pool() -> Name {
     match Name::new(crate::storage::pool::DEFAULT) {
         Ok(name) => name,
-        Err(_) => unreachable!("a constant that is a label"),
+        Err(_) => unreachable!("the default pool name is a valid name"),
     }
 }
 

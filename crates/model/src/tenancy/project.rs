@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_project_is_written_with_its_organization_but_for_the_first() {
+    fn project_name_has_a_prefix_except_in_the_default_organization() {
         for (good, of) in [("web", "default"), ("acme:web", "acme"), ("acme:default", "acme")] {
             assert!(ProjectName::new(good).is_ok(), "{good}");
             assert_eq!(organization_of(good), of);

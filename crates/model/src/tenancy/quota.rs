@@ -151,7 +151,7 @@ impl FromStr for QuotaResource {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let found = Self::ALL.into_iter().find(|each| each.as_str() == text);
+        let found = Self::ALL.into_iter().find(|resource| resource.as_str() == text);
         found.ok_or_else(|| {
             let known = Self::ALL.map(Self::as_str).join(", ");
             Error::new(Code::Invalid, format!("unknown quota resource \"{text}\""))
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quotas_name_says_whom_it_is_for() {
+    fn quota_name_identifies_its_subject() {
         for good in ["system", "organization.acme", "project.team", "project.acme:web", "user.ana"]
         {
             assert_eq!(good.parse::<QuotaSubject>().unwrap().to_string(), good);
@@ -227,10 +227,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_counted_is_written_as_it_is_sent() {
-        for each in QuotaResource::ALL {
-            assert_eq!(serde_json::to_value(each).unwrap(), each.as_str());
-            assert_eq!(each.as_str().parse::<QuotaResource>().unwrap(), each);
+    fn resource_names_match_their_serialized_form() {
+        for resource in QuotaResource::ALL {
+            assert_eq!(serde_json::to_value(resource).unwrap(), resource.as_str());
+            assert_eq!(resource.as_str().parse::<QuotaResource>().unwrap(), resource);
         }
     }
 }

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn periods_begin_by_the_calendar() {
+    fn periods_start_on_calendar_boundaries() {
         let time = "2028-02-29T23:59:59.999Z".parse().unwrap();
         assert_eq!(UsagePeriod::Hour.start(time).to_string(), "2028-02-29T23:00:00Z");
         assert_eq!(UsagePeriod::Day.start(time).to_string(), "2028-02-29T00:00:00Z");

@@ -7,7 +7,7 @@ fn add(delta: i64, min: Option<i64>, max: Option<i64>) -> CounterAdd {
     CounterAdd { name: "cpu/n1".to_owned(), delta, min, max }
 }
 
-pub async fn counters_keep_their_limits(fixture: &impl Fixture) {
+pub async fn counter_limits_are_enforced(fixture: &impl Fixture) {
     let store = fixture.store();
     commit(&*store, Txn::new().count(add(6, None, Some(10)))).await;
     let above = store.commit(put("vm/a", 1, &[]).count(add(5, None, Some(10)))).await;
@@ -17,13 +17,13 @@ pub async fn counters_keep_their_limits(fixture: &impl Fixture) {
     commit(&*store, Txn::new().count(add(4, None, Some(10)))).await;
     let below = store.commit(Txn::new().count(add(-11, Some(0), None))).await;
     assert_eq!(below, limit(-1, 0));
-    let at = store.snapshot();
-    assert_eq!(at.counter("cpu/n1"), 10);
-    assert_eq!(at.counter("cpu/n2"), 0);
-    assert_eq!(value_of(&at, "vm/a"), None);
+    let state = store.snapshot();
+    assert_eq!(state.counter("cpu/n1"), 10);
+    assert_eq!(state.counter("cpu/n2"), 0);
+    assert_eq!(value_of(&state, "vm/a"), None);
 }
 
-pub async fn counters_go_down_below_a_limit_that_was_lowered(fixture: &impl Fixture) {
+pub async fn a_counter_above_its_limit_can_decrease(fixture: &impl Fixture) {
     let store = fixture.store();
     commit(&*store, Txn::new().count(add(10, None, None))).await;
     commit(&*store, Txn::new().count(add(-1, Some(0), Some(5)))).await;

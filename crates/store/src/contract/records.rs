@@ -6,22 +6,22 @@ use crate::{CommitError, Precondition, Txn};
 pub async fn a_put_is_read_back_with_its_revision(fixture: &impl Fixture) {
     let store = fixture.store();
     let revision = commit(&*store, put("vm/a", 1, &[("node", "n1")])).await;
-    let at = store.snapshot();
-    assert_eq!(at.revision(), revision);
-    assert_eq!(value_of(&at, "vm/a"), Some(1));
-    let record = at.get("vm/a").expect("is there");
+    let state = store.snapshot();
+    assert_eq!(state.revision(), revision);
+    assert_eq!(value_of(&state, "vm/a"), Some(1));
+    let record = state.get("vm/a").expect("exists");
     assert_eq!(record.revision, revision);
     assert_eq!(record.index[..], [("node".to_owned(), "n1".to_owned())]);
-    assert!(at.get("vm/b").is_none());
+    assert!(state.get("vm/b").is_none());
 }
 
-pub async fn a_delete_takes_the_record_and_its_index_rows(fixture: &impl Fixture) {
+pub async fn a_delete_removes_the_record_and_its_index_rows(fixture: &impl Fixture) {
     let store = fixture.store();
     commit(&*store, put("vm/a", 1, &[("node", "n1")])).await;
     commit(&*store, Txn::new().delete("vm/a")).await;
-    let at = store.snapshot();
-    assert!(at.get("vm/a").is_none());
-    assert!(at.indexed("node", "n1", "").is_empty());
+    let state = store.snapshot();
+    assert!(state.get("vm/a").is_none());
+    assert!(state.indexed("node", "n1", "").is_empty());
     let free = Precondition::NoIndex("node".to_owned(), "n1".to_owned());
     commit(&*store, put("vm/b", 1, &[]).require(free)).await;
 }
@@ -33,9 +33,9 @@ pub async fn preconditions_are_all_or_nothing(fixture: &impl Fixture) {
     both.merge(put("vm/b", 2, &[]).require(Precondition::Present("vm/c".into())));
     let refused = store.commit(both).await;
     assert_eq!(refused, Err(CommitError::Precondition { index: 1 }));
-    let at = store.snapshot();
-    assert_eq!(value_of(&at, "vm/a"), Some(1));
-    assert_eq!(value_of(&at, "vm/b"), None);
+    let state = store.snapshot();
+    assert_eq!(value_of(&state, "vm/a"), Some(1));
+    assert_eq!(value_of(&state, "vm/b"), None);
 }
 
 pub async fn a_precondition_that_fails_is_named_by_its_position(fixture: &impl Fixture) {
@@ -95,23 +95,23 @@ pub async fn a_scan_is_in_key_order_and_can_start_anywhere(fixture: &impl Fixtur
     for key in ["vm/c", "vm/a", "vmx/a", "vm/b", "vm", "vm/b#runtime"] {
         commit(&*store, put(key, 1, &[])).await;
     }
-    let at = store.snapshot();
+    let state = store.snapshot();
     let scan = |prefix, start| -> Vec<String> {
-        at.scan(prefix, start).map(|record| record.key.to_string()).collect()
+        state.scan(prefix, start).map(|record| record.key.to_string()).collect()
     };
     assert_eq!(scan("vm/", ""), ["vm/a", "vm/b", "vm/b#runtime", "vm/c"]);
     assert_eq!(scan("vm/", "vm/b"), ["vm/b", "vm/b#runtime", "vm/c"]);
     assert_eq!(scan("vm/", "vn"), Vec::<String>::new());
 }
 
-pub async fn a_family_is_one_object_with_its_sections(fixture: &impl Fixture) {
+pub async fn object_records_include_all_sections(fixture: &impl Fixture) {
     let store = fixture.store();
     for key in ["vm/a#runtime", "vm/a", "vm/a-2", "vm/a#placement", "vm/aa"] {
         commit(&*store, put(key, 1, &[])).await;
     }
-    let at = store.snapshot();
+    let state = store.snapshot();
     let keys: Vec<_> =
-        at.object_records("vm/a").iter().map(|record| record.key.to_string()).collect();
+        state.object_records("vm/a").iter().map(|record| record.key.to_string()).collect();
     assert_eq!(keys, ["vm/a", "vm/a#placement", "vm/a#runtime"]);
 }
 
@@ -120,32 +120,32 @@ pub async fn index_rows_follow_the_record(fixture: &impl Fixture) {
     commit(&*store, put("vm/a#placement", 1, &[("node", "n1"), ("tier", "web")])).await;
     commit(&*store, put("vm/b", 1, &[("node", "n1")])).await;
     commit(&*store, put("vm/a#placement", 2, &[("node", "n2")])).await;
-    let at = store.snapshot();
-    let families = |name: &str, value: &str| -> Vec<String> {
-        at.indexed(name, value, "").iter().map(ToString::to_string).collect()
+    let state = store.snapshot();
+    let object_keys = |name: &str, value: &str| -> Vec<String> {
+        state.indexed(name, value, "").iter().map(ToString::to_string).collect()
     };
-    assert_eq!(families("node", "n1"), ["vm/b"]);
-    assert_eq!(families("node", "n2"), ["vm/a"]);
-    assert_eq!(families("tier", "web"), Vec::<String>::new());
+    assert_eq!(object_keys("node", "n1"), ["vm/b"]);
+    assert_eq!(object_keys("node", "n2"), ["vm/a"]);
+    assert_eq!(object_keys("tier", "web"), Vec::<String>::new());
 }
 
-pub async fn index_pages_continue_after_a_family(fixture: &impl Fixture) {
+pub async fn index_pages_continue_after_an_object_key(fixture: &impl Fixture) {
     let store = fixture.store();
     for n in 0..5 {
         let mut txn = put(&format!("vm/{n}"), n, &[("node", "n1")]);
         txn.merge(put(&format!("vm/{n}#runtime"), n, &[("node", "n1")]));
         commit(&*store, txn).await;
     }
-    let at = store.snapshot();
-    let after = |family| -> Vec<String> {
-        at.indexed("node", "n1", family).iter().map(ToString::to_string).collect()
+    let state = store.snapshot();
+    let after = |object_key| -> Vec<String> {
+        state.indexed("node", "n1", object_key).iter().map(ToString::to_string).collect()
     };
     assert_eq!(after(""), ["vm/0", "vm/1", "vm/2", "vm/3", "vm/4"]);
     assert_eq!(after("vm/2"), ["vm/3", "vm/4"]);
     assert_eq!(after("vm/4"), Vec::<String>::new());
 }
 
-pub async fn a_taken_index_row_keeps_others_out(fixture: &impl Fixture) {
+pub async fn index_preconditions_enforce_uniqueness(fixture: &impl Fixture) {
     let store = fixture.store();
     let free = || Precondition::NoIndex("port".to_owned(), "8080".to_owned());
     commit(&*store, put("vm/a", 1, &[("port", "8080")]).require(free())).await;

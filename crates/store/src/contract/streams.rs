@@ -20,8 +20,8 @@ pub async fn a_stream_numbers_and_chains_its_entries(fixture: &impl Fixture) {
     two.merge(append(2, 100));
     let revision = commit(&*store, two).await;
     commit(&*store, append(3, 100)).await;
-    let at = store.snapshot();
-    let entries: Vec<_> = at.stream("events", 0).collect();
+    let state = store.snapshot();
+    let entries: Vec<_> = state.stream("events", 0).collect();
     let numbers: Vec<_> = entries.iter().map(|entry| entry.sequence).collect();
     assert_eq!(numbers, [1, 2, 3]);
     assert_eq!(entries[1].revision, revision);
@@ -33,24 +33,24 @@ pub async fn a_stream_numbers_and_chains_its_entries(fixture: &impl Fixture) {
         hash = hasher.finalize().into();
         assert_eq!(entry.hash, Hash(hash), "entry {}", entry.sequence);
     }
-    assert_eq!(at.stream("other", 0).count(), 0);
-    assert_eq!((at.stream_next("events"), at.stream_next("other")), (4, 1));
+    assert_eq!(state.stream("other", 0).count(), 0);
+    assert_eq!((state.stream_next("events"), state.stream_next("other")), (4, 1));
 }
 
-pub async fn a_stream_keeps_only_what_it_may(fixture: &impl Fixture) {
+pub async fn a_stream_drops_entries_beyond_its_limit(fixture: &impl Fixture) {
     let store = fixture.store();
     for n in 0..10 {
         commit(&*store, append(n, 4)).await;
     }
-    let at = store.snapshot();
-    let numbers: Vec<_> = at.stream("events", 0).map(|entry| entry.sequence).collect();
+    let state = store.snapshot();
+    let numbers: Vec<_> = state.stream("events", 0).map(|entry| entry.sequence).collect();
     assert_eq!(numbers, [7, 8, 9, 10]);
     commit(&*store, append(10, 0)).await;
-    let at = store.snapshot();
-    assert_eq!(at.stream("events", 0).count(), 0);
+    let state = store.snapshot();
+    assert_eq!(state.stream("events", 0).count(), 0);
     commit(&*store, append(11, 4)).await;
-    let at = store.snapshot();
-    let numbers: Vec<_> = at.stream("events", 0).map(|entry| entry.sequence).collect();
+    let state = store.snapshot();
+    let numbers: Vec<_> = state.stream("events", 0).map(|entry| entry.sequence).collect();
     assert_eq!(numbers, [12]);
 }
 
@@ -59,9 +59,10 @@ pub async fn a_stream_can_be_read_from_a_number(fixture: &impl Fixture) {
     for n in 0..5 {
         commit(&*store, append(n, 100)).await;
     }
-    let at = store.snapshot();
-    let numbers: Vec<_> = at.stream("events", 4).map(|entry| entry.sequence).collect();
+    let state = store.snapshot();
+    let numbers: Vec<_> = state.stream("events", 4).map(|entry| entry.sequence).collect();
     assert_eq!(numbers, [4, 5]);
-    let newest: Vec<_> = at.stream("events", 0).rev().take(2).map(|entry| entry.sequence).collect();
+    let newest: Vec<_> =
+        state.stream("events", 0).rev().take(2).map(|entry| entry.sequence).collect();
     assert_eq!(newest, [5, 4]);
 }

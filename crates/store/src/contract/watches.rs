@@ -17,8 +17,8 @@ fn prefix(text: &str) -> Selection {
 }
 
 async fn next(watch: &mut Watch) -> Vec<String> {
-    let next = tokio::time::timeout(DEADLINE, watch.next()).await.expect("comes in time");
-    next.expect("store is open").expect("history is kept").iter().map(shown).collect()
+    let next = tokio::time::timeout(DEADLINE, watch.next()).await.expect("no timeout");
+    next.expect("store is open").expect("history is retained").iter().map(describe).collect()
 }
 
 /// The next `count` changes, however they are batched.
@@ -30,13 +30,13 @@ async fn take(watch: &mut Watch, count: usize) -> Vec<String> {
     changes
 }
 
-fn shown(change: &Change) -> String {
+fn describe(change: &Change) -> String {
     match change {
-        Change::Family { family, records, .. } => {
+        Change::Updated { key, records, .. } => {
             let values: Vec<_> = records.iter().map(|record| record.value.get()).collect();
-            format!("{family} {}", values.join(" "))
+            format!("{key} {}", values.join(" "))
         }
-        Change::Gone { family, .. } => format!("{family} gone"),
+        Change::Removed { key, .. } => format!("{key} gone"),
         Change::Entry { entry, .. } => format!("entry {}", entry.sequence),
     }
 }
@@ -53,7 +53,7 @@ pub async fn a_watch_sees_every_change_in_order(fixture: &impl Fixture) {
     assert_eq!(watch.seen(), store.snapshot().revision());
 }
 
-pub async fn a_watch_from_the_past_sees_what_was_missed(fixture: &impl Fixture) {
+pub async fn a_watch_from_an_old_revision_replays_changes(fixture: &impl Fixture) {
     let store = fixture.store();
     let from = commit(&*store, put("vm/a", 1, &[])).await;
     commit(&*store, put("vm/a#runtime", 2, &[])).await;
@@ -75,12 +75,12 @@ pub async fn a_watch_of_a_prefix_sees_nothing_else(fixture: &impl Fixture) {
 
 pub async fn a_watch_of_an_index_sees_objects_enter_and_leave(fixture: &impl Fixture) {
     let store = fixture.store();
-    let what = Selection::Index {
+    let selection = Selection::Index {
         prefix: "vm/".to_owned(),
         name: "node".to_owned(),
         value: "n1".to_owned(),
     };
-    let mut watch = store.watch(what, store.snapshot().revision());
+    let mut watch = store.watch(selection, store.snapshot().revision());
     commit(&*store, put("vm/a", 1, &[])).await;
     commit(&*store, put("vm/a#placement", 2, &[("node", "n1")])).await;
     commit(&*store, put("vm/a", 3, &[])).await;
@@ -114,7 +114,7 @@ pub async fn a_watch_of_a_stream_sees_its_entries(fixture: &impl Fixture) {
     assert_eq!(take(&mut watch, 2).await, ["entry 1", "entry 2"]);
 }
 
-pub async fn a_watch_behind_the_history_is_told_so(fixture: &impl Fixture) {
+pub async fn a_watch_behind_the_history_gets_compacted(fixture: &impl Fixture) {
     let store = fixture.store();
     let from = store.snapshot().revision();
     let mut watch = store.watch(prefix("vm/"), from);
@@ -122,14 +122,14 @@ pub async fn a_watch_behind_the_history_is_told_so(fixture: &impl Fixture) {
         (0..5000).map(|n| store.commit(put(&format!("vm/{}", n % 7), n, &[]))),
     );
     assert!(batch.await.iter().all(Result::is_ok));
-    let told = tokio::time::timeout(DEADLINE, watch.next()).await.expect("comes in time");
-    let compacted = told.expect("store is open").expect_err("is too far behind");
+    let result = tokio::time::timeout(DEADLINE, watch.next()).await.expect("no timeout");
+    let compacted = result.expect("store is open").expect_err("is too far behind");
     assert!(compacted.oldest > from);
     let mut again = store.watch(prefix("vm/"), compacted.oldest);
     assert!(!next(&mut again).await.is_empty());
 }
 
-pub async fn a_watch_outlasts_a_thousand_writers_of_one_family(fixture: &impl Fixture) {
+pub async fn a_watch_survives_a_thousand_writers_of_one_object(fixture: &impl Fixture) {
     let store = fixture.store();
     let mut watch = store.watch(prefix("pool/"), store.snapshot().revision());
     let batch = futures::future::join_all(
@@ -154,7 +154,7 @@ pub async fn a_watch_ends_when_the_store_closes(fixture: &impl Fixture) {
     assert!(ended);
 }
 
-pub async fn deleting_what_is_not_there_tells_nobody(fixture: &impl Fixture) {
+pub async fn deleting_a_missing_key_notifies_no_watch(fixture: &impl Fixture) {
     let store = fixture.store();
     let mut watch = store.watch(prefix(""), store.snapshot().revision());
     commit(&*store, Txn::new().delete("vm/ghost")).await;

@@ -8,14 +8,14 @@ use super::{Fixture, commit, put, value_of};
 use crate::{CommitError, CounterAdd, Precondition, Txn};
 
 const WRITERS: u64 = 16;
-const EACH: u64 = 25;
+const WRITES_PER_WRITER: u64 = 25;
 
-pub async fn many_writers_lose_nothing(fixture: &impl Fixture) {
+pub async fn concurrent_writes_are_all_applied(fixture: &impl Fixture) {
     let writers = (0..WRITERS).map(|writer| {
         let store = fixture.store();
         tokio::spawn(async move {
             let mut revisions = Vec::new();
-            for n in 0..EACH {
+            for n in 0..WRITES_PER_WRITER {
                 let txn = put(&format!("vm/{writer}-{n}"), n, &[("writer", &writer.to_string())]);
                 revisions.push(commit(&*store, txn).await);
                 assert!(store.snapshot().get(&format!("vm/{writer}-{n}")).is_some());
@@ -24,20 +24,25 @@ pub async fn many_writers_lose_nothing(fixture: &impl Fixture) {
             revisions
         })
     });
-    let revisions = join_all(writers).await.into_iter().flat_map(|each| each.expect("no panic"));
+    let revisions =
+        join_all(writers).await.into_iter().flat_map(|joined| joined.expect("no panic"));
     let revisions: BTreeSet<_> = revisions.collect();
-    assert_eq!(revisions.len() as u64, WRITERS * EACH, "two transactions have one revision");
-    let at = fixture.store().snapshot();
-    assert_eq!(at.scan("vm/", "").count() as u64, WRITERS * EACH);
-    assert_eq!(at.indexed("writer", "3", "").len() as u64, EACH);
+    assert_eq!(
+        revisions.len() as u64,
+        WRITERS * WRITES_PER_WRITER,
+        "two transactions have one revision"
+    );
+    let state = fixture.store().snapshot();
+    assert_eq!(state.scan("vm/", "").count() as u64, WRITERS * WRITES_PER_WRITER);
+    assert_eq!(state.indexed("writer", "3", "").len() as u64, WRITES_PER_WRITER);
 }
 
-pub async fn many_writers_never_pass_a_limit(fixture: &impl Fixture) {
+pub async fn concurrent_writers_never_exceed_a_limit(fixture: &impl Fixture) {
     let writers = (0..WRITERS).map(|writer| {
         let store = fixture.store();
         tokio::spawn(async move {
             let mut taken: i64 = 0;
-            for n in 0..EACH {
+            for n in 0..WRITES_PER_WRITER {
                 let add =
                     CounterAdd { name: "cpu".to_owned(), delta: 3, min: None, max: Some(100) };
                 let txn = put(&format!("vm/{writer}-{n}"), n, &[]).count(add);
@@ -50,11 +55,12 @@ pub async fn many_writers_never_pass_a_limit(fixture: &impl Fixture) {
             taken
         })
     });
-    let taken: i64 = join_all(writers).await.into_iter().map(|each| each.expect("no panic")).sum();
-    let at = fixture.store().snapshot();
+    let taken: i64 =
+        join_all(writers).await.into_iter().map(|joined| joined.expect("no panic")).sum();
+    let state = fixture.store().snapshot();
     assert_eq!(taken, 99);
-    assert_eq!(at.counter("cpu"), 99);
-    assert_eq!(at.scan("vm/", "").count(), 33);
+    assert_eq!(state.counter("cpu"), 99);
+    assert_eq!(state.scan("vm/", "").count(), 33);
 }
 
 pub async fn compare_and_set_lets_one_writer_win(fixture: &impl Fixture) {
@@ -64,10 +70,10 @@ pub async fn compare_and_set_lets_one_writer_win(fixture: &impl Fixture) {
         let store = fixture.store();
         tokio::spawn(async move {
             let mut won = 0;
-            while won < EACH {
-                let at = store.snapshot();
-                let revision = at.get("vm/a").expect("is there").revision;
-                let value = value_of(&at, "vm/a").expect("is there");
+            while won < WRITES_PER_WRITER {
+                let state = store.snapshot();
+                let revision = state.get("vm/a").expect("exists").revision;
+                let value = value_of(&state, "vm/a").expect("exists");
                 let unchanged = Precondition::At("vm/a".into(), revision);
                 match store.commit(put("vm/a", value + 1, &[]).require(unchanged)).await {
                     Ok(_) => won += 1,
@@ -80,6 +86,6 @@ pub async fn compare_and_set_lets_one_writer_win(fixture: &impl Fixture) {
     for writer in join_all(writers).await {
         writer.expect("no panic");
     }
-    assert_eq!(value_of(&store.snapshot(), "vm/a"), Some(WRITERS * EACH));
+    assert_eq!(value_of(&store.snapshot(), "vm/a"), Some(WRITERS * WRITES_PER_WRITER));
     commit(&*store, Txn::new().delete("vm/a")).await;
 }

@@ -1,4 +1,4 @@
-//! `MemStore` keeps the contract.
+//! Runs the store contract tests on `MemStore`.
 
 use std::future::{Ready, ready};
 use std::sync::Arc;

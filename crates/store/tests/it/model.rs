@@ -1,5 +1,5 @@
-//! Random transactions on the store and on a model so simple that it can be seen to be right; all
-//! reads and all watches must agree.
+//! Model-based tests: runs random transactions on the store and on a naive reference model, and
+//! compares all reads and watches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ struct Stored {
     rows: Rows,
 }
 
-/// The naive store: every question is answered by looking at everything.
+/// The reference model: every query scans all records.
 #[derive(Clone, Debug, Default)]
 struct Model {
     revision: u64,
@@ -35,13 +35,13 @@ struct Model {
     stream: (Vec<(u64, String)>, u64),
 }
 
-fn family(key: &str) -> &str {
+fn object_key_of(key: &str) -> &str {
     key.split('#').next().expect("has a first part")
 }
 
 impl Model {
     fn commit(&mut self, txn: &Txn) -> Result<u64, CommitError> {
-        if let Some(index) = txn.preconditions.iter().position(|each| !self.holds(each)) {
+        if let Some(index) = txn.preconditions.iter().position(|item| !self.holds(item)) {
             return Err(CommitError::Precondition { index });
         }
         let mut counters = self.counters.clone();
@@ -81,35 +81,35 @@ impl Model {
             Precondition::At(key, revision) => {
                 self.records.get(key.as_str()).is_some_and(|record| record.revision == *revision)
             }
-            Precondition::NoIndex(name, value) => self.carriers(name, value).is_empty(),
-            Precondition::NoIndexBeside(name, value, family) => {
-                self.carriers(name, value).iter().all(|carrier| carrier == family.as_str())
+            Precondition::NoIndex(name, value) => self.objects_with_row(name, value).is_empty(),
+            Precondition::NoIndexBeside(name, value, object_key) => {
+                self.objects_with_row(name, value).iter().all(|other| other == object_key.as_str())
             }
         }
     }
 
-    /// Families that carry a row.
-    fn carriers(&self, name: &str, value: &str) -> BTreeSet<String> {
+    /// Keys of the objects that have an index row.
+    fn objects_with_row(&self, name: &str, value: &str) -> BTreeSet<String> {
         let row = (name.to_owned(), value.to_owned());
-        let carry = self.records.iter().filter(|(_, record)| record.rows.contains(&row));
-        carry.map(|(key, _)| family(key).to_owned()).collect()
+        let matching = self.records.iter().filter(|(_, record)| record.rows.contains(&row));
+        matching.map(|(key, _)| object_key_of(key).to_owned()).collect()
     }
 
     fn object_records(&self, name: &str) -> Vec<String> {
-        let ours = self.records.iter().filter(|(key, _)| family(key) == name);
-        ours.map(|(key, record)| format!("{key}={}", record.value)).collect()
+        let matching = self.records.iter().filter(|(key, _)| object_key_of(key) == name);
+        matching.map(|(key, record)| format!("{key}={}", record.value)).collect()
     }
 
-    /// What a watch of an index row must tell about the step from `before` to `self`.
+    /// The changes that a watch must deliver between `before` and `self`.
     fn changes(
         &self,
         before: &Self,
         txn: &Txn,
         inside: impl Fn(&Self, &str) -> bool,
     ) -> Vec<String> {
-        let gone = txn.deletes.iter().filter(|key| before.records.contains_key(key.as_str()));
-        let keys = gone.chain(txn.puts.iter().map(|put| &put.key));
-        let touched: BTreeSet<&str> = keys.map(|key| family(key.as_str())).collect();
+        let deleted = txn.deletes.iter().filter(|key| before.records.contains_key(key.as_str()));
+        let keys = deleted.chain(txn.puts.iter().map(|put| &put.key));
+        let touched: BTreeSet<&str> = keys.map(|key| object_key_of(key.as_str())).collect();
         let mut changes = Vec::new();
         for name in touched {
             match (inside(before, name), inside(self, name)) {
@@ -124,15 +124,15 @@ impl Model {
     }
 }
 
-fn shown(change: &Change) -> String {
+fn describe(change: &Change) -> String {
     match change {
-        Change::Family { family, records, .. } => {
+        Change::Updated { key: object_key, records, .. } => {
             let records = records.iter();
             let records: Vec<_> =
                 records.map(|record| format!("{}={}", record.key, record.value.get())).collect();
-            format!("{family}: {}", records.join(" "))
+            format!("{object_key}: {}", records.join(" "))
         }
-        Change::Gone { family, .. } => format!("{family} gone"),
+        Change::Removed { key: object_key, .. } => format!("{object_key} gone"),
         Change::Entry { entry, .. } => format!("entry {}", entry.sequence),
     }
 }
@@ -154,7 +154,7 @@ fn any_precondition() -> impl Strategy<Value = Precondition> {
     prop_oneof![
         any_key().prop_map(|key| Precondition::Absent(key.into())),
         any_key().prop_map(|key| Precondition::Present(key.into())),
-        (any_key(), 1..12_u64).prop_map(|(key, at)| Precondition::At(key.into(), at)),
+        (any_key(), 1..12_u64).prop_map(|(key, revision)| Precondition::At(key.into(), revision)),
         any_row().prop_map(|(name, value)| Precondition::NoIndex(name, value)),
         (any_row(), any_key()).prop_map(|((name, value), key)| {
             Precondition::NoIndexBeside(name, value, key.split('#').next().unwrap_or(key).into())
@@ -202,12 +202,12 @@ fn any_txn() -> impl Strategy<Value = Txn> {
 }
 
 fn reads_agree(store: &MemStore, model: &Model) -> Result<(), TestCaseError> {
-    let at = store.snapshot();
-    prop_assert_eq!(at.revision(), model.revision);
-    let records: Vec<_> = at.scan("", "").map(|record| record.key.to_string()).collect();
+    let state = store.snapshot();
+    prop_assert_eq!(state.revision(), model.revision);
+    let records: Vec<_> = state.scan("", "").map(|record| record.key.to_string()).collect();
     prop_assert_eq!(records, model.records.keys().cloned().collect::<Vec<_>>());
     for (key, stored) in &model.records {
-        let record = at.get(key).expect("was scanned");
+        let record = state.get(key).expect("was scanned");
         let seen = Stored {
             value: record.value.get().to_owned(),
             revision: record.revision,
@@ -216,31 +216,31 @@ fn reads_agree(store: &MemStore, model: &Model) -> Result<(), TestCaseError> {
         prop_assert_eq!(&seen, stored);
     }
     for key in KEYS {
-        let records = at.object_records(family(key)).into_iter();
+        let records = state.object_records(object_key_of(key)).into_iter();
         let seen: Vec<_> =
             records.map(|record| format!("{}={}", record.key, record.value.get())).collect();
-        prop_assert_eq!(seen, model.object_records(family(key)));
+        prop_assert_eq!(seen, model.object_records(object_key_of(key)));
     }
     for (name, value) in ROWS {
         for after in ["", "vm/a", "vm/b"] {
             let seen: Vec<_> =
-                at.indexed(name, value, after).iter().map(ToString::to_string).collect();
-            let expected = model.carriers(name, value).into_iter();
+                state.indexed(name, value, after).iter().map(ToString::to_string).collect();
+            let expected = model.objects_with_row(name, value).into_iter();
             prop_assert_eq!(
                 seen,
-                expected.filter(|each| each.as_str() > after).collect::<Vec<_>>()
+                expected.filter(|item| item.as_str() > after).collect::<Vec<_>>()
             );
         }
     }
     for name in ["cpu", "memory"] {
-        prop_assert_eq!(at.counter(name), model.counters.get(name).copied().unwrap_or(0));
+        prop_assert_eq!(state.counter(name), model.counters.get(name).copied().unwrap_or(0));
     }
-    let entries: Vec<_> = at
+    let entries: Vec<_> = state
         .stream("events", 0)
         .map(|entry| (entry.sequence, entry.value.get().to_owned()))
         .collect();
     prop_assert_eq!(&entries, &model.stream.0);
-    prop_assert_eq!(at.stream_next("events"), model.stream.1 + 1);
+    prop_assert_eq!(state.stream_next("events"), model.stream.1 + 1);
     Ok(())
 }
 
@@ -259,8 +259,9 @@ proptest! {
             value: value.to_owned(),
         };
         let mut selected = store.watch(selection, 0);
-        let carries = |model: &Model, family: &str| {
-            family.starts_with("vm/") && model.carriers(name, value).contains(family)
+        let exists = |model: &Model, key: &str| !model.object_records(key).is_empty();
+        let has_row = |model: &Model, key: &str| {
+            key.starts_with("vm/") && model.objects_with_row(name, value).contains(key)
         };
         for txn in txns {
             let before = model.clone();
@@ -270,20 +271,21 @@ proptest! {
             reads_agree(&store, &model)?;
             let (mut all, mut some) = (Vec::new(), Vec::new());
             if expected.is_ok() {
-                all = model.changes(&before, &txn, |model, family| !model.object_records(family).is_empty());
-                // A family that came and went within one transaction is told as gone.
-                some = model.changes(&before, &txn, carries);
+                all = model.changes(&before, &txn, exists);
+                // An object created and deleted in one transaction is reported as removed.
+                some = model.changes(&before, &txn, has_row);
             }
             for (watch, expected) in [(&mut everything, all), (&mut selected, some)] {
-                let told = watch.next().now_or_never().flatten().map(|told| told.expect("is kept"));
-                let told: Vec<_> = told.iter().flatten().map(shown).collect();
-                prop_assert_eq!(told, expected);
+                let delivered = watch.next().now_or_never().flatten().transpose();
+                let delivered = delivered.expect("is retained");
+                let delivered: Vec<_> = delivered.iter().flatten().map(describe).collect();
+                prop_assert_eq!(delivered, expected);
             }
         }
     }
 
     #[test]
-    fn a_dumped_state_loads_as_it_was(txns in proptest::collection::vec(any_txn(), 1..25)) {
+    fn dump_and_load_round_trip(txns in proptest::collection::vec(any_txn(), 1..25)) {
         let mut state = State::default();
         for txn in &txns {
             let _ = state.apply(txn);
@@ -293,7 +295,8 @@ proptest! {
         let items = lines.iter().map(|line| serde_json::from_str::<Item>(line).expect("parses"));
         let mut loaded = State::load(state.revision(), items);
         for state in [&mut state, &mut loaded] {
-            // What is not visible at once (hashes, index) shows in what comes next.
+            // Hashes and the index are not dumped directly, so apply more transactions to expose
+            // them.
             for txn in &txns {
                 let _ = state.apply(txn);
             }

@@ -44,7 +44,7 @@ impl Browser {
 impl Attempt {
     pub fn seal(&self, key: &DataKey) -> Result<String> {
         let plain = Secret::Plain(serde_json::json!(self).to_string());
-        match entropy::seal(&own(key), &plain)? {
+        match entropy::seal(&attempt_key(key), &plain)? {
             Secret::Sealed { sealed } => Ok(sealed),
             _ => Err(Error::internal("an attempt was not sealed")),
         }
@@ -52,7 +52,7 @@ impl Attempt {
 
     /// Decrypts an attempt; rejects one that is forged, expired or for another provider.
     pub fn open(key: &DataKey, sealed: &str, provider: Uuid, now: Time) -> Result<Flow> {
-        let plain = own(key).open(&Secret::Sealed { sealed: sealed.to_owned() }).ok();
+        let plain = attempt_key(key).open(&Secret::Sealed { sealed: sealed.to_owned() }).ok();
         match plain.and_then(|plain| serde_json::from_str::<Self>(&plain).ok()) {
             None => Err(refused("this sign-in was not started on this cluster")),
             Some(attempt) if attempt.expires <= now => Err(refused("this sign-in took too long")),
@@ -63,7 +63,7 @@ impl Attempt {
 }
 
 /// A key separate from the one for stored secrets, whose plain text users control.
-fn own(key: &DataKey) -> DataKey {
+fn attempt_key(key: &DataKey) -> DataKey {
     let mut bytes = [0; 32];
     bytes.copy_from_slice(derived(key, "sign-in attempts").as_ref());
     DataKey::new(bytes)
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_attempt_opens_in_time_under_its_key_for_its_provider() {
+    fn attempt_is_bound_to_its_expiry_key_and_provider() {
         let (key, provider) = (DataKey::new([7; 32]), Uuid::max());
         let attempt = Attempt { provider, expires: Time(10), flow: Flow::Device("x".into()) };
         let sealed = attempt.seal(&key).unwrap();

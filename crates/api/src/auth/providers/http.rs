@@ -13,9 +13,9 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 2 << 20;
+const RESPONSE_BYTES_MAX: usize = 2 << 20;
 
-static PLACES: Semaphore = Semaphore::const_new(256);
+static PERMITS: Semaphore = Semaphore::const_new(256);
 /// Trusts the host's CA certificates.
 static CLIENT: LazyLock<reqwest::Result<Client>> = LazyLock::new(|| {
     let client = Client::builder().redirect(Policy::none()).timeout(TIMEOUT);
@@ -42,16 +42,16 @@ pub async fn get<T: DeserializeOwned>(url: &str, token: Option<&str>) -> Result<
 /// Returns status and body; the body is null if it is not JSON.
 pub async fn send(request: RequestBuilder) -> Result<(StatusCode, Value)> {
     let busy = |_| Error::unavailable("too many concurrent sign-ins").hint("try again");
-    let _place = PLACES.try_acquire().map_err(busy)?;
-    let mut answer = request.send().await.map_err(|error| unreachable(&error))?;
+    let _permit = PERMITS.try_acquire().map_err(busy)?;
+    let mut response = request.send().await.map_err(|error| unreachable(&error))?;
     let mut body = Vec::new();
-    while let Some(piece) = answer.chunk().await.map_err(|error| unreachable(&error))? {
-        body.extend(piece);
-        if body.len() > ANSWER_BYTES_MAX {
-            return Err(unusable(format!("its response exceeds {ANSWER_BYTES_MAX} bytes")));
+    while let Some(chunk) = response.chunk().await.map_err(|error| unreachable(&error))? {
+        body.extend(chunk);
+        if body.len() > RESPONSE_BYTES_MAX {
+            return Err(unusable(format!("its response exceeds {RESPONSE_BYTES_MAX} bytes")));
         }
     }
-    Ok((answer.status(), serde_json::from_slice(&body).unwrap_or_default()))
+    Ok((response.status(), serde_json::from_slice(&body).unwrap_or_default()))
 }
 
 /// Decodes a response. Errors never quote the body, which may hold tokens.

@@ -78,7 +78,7 @@ mod tests {
     }
 
     /// Whether a valid token is still accepted after these changes to its header and claims.
-    fn taken(change: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> bool {
+    fn is_accepted(change: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> bool {
         let mut token = json!({
             "header": {"alg": "EdDSA", "kid": "k"},
             "claims": {"iss": "i", "aud": "c", "sub": "ana", "nonce": "n", "exp": u32::MAX},
@@ -96,28 +96,28 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_for_this_client_this_sign_in_and_now() {
-        assert!(taken(&json!({}), by(PROVIDER)));
+    fn token_must_match_client_nonce_and_validity_period() {
+        assert!(is_accepted(&json!({}), by(PROVIDER)));
         let wrong = json!([
             {"iss": "other"}, {"iss": null}, {"aud": "other"}, {"aud": null}, {"aud": ["c", "other"]},
             {"azp": "other"}, {"sub": null}, {"exp": 1}, {"exp": null}, {"nbf": u32::MAX},
             {"nonce": "other"}, {"nonce": null},
         ]);
         for claims in wrong.as_array().unwrap() {
-            assert!(!taken(&json!({"claims": claims}), by(PROVIDER)), "{claims}");
+            assert!(!is_accepted(&json!({"claims": claims}), by(PROVIDER)), "{claims}");
         }
     }
 
     #[test]
-    fn a_token_does_not_choose_how_it_is_proven() {
-        assert!(!taken(&json!({"header": {"alg": "none"}}), |_| Vec::new()));
+    fn token_cannot_choose_its_algorithm_or_key() {
+        assert!(!is_accepted(&json!({"header": {"alg": "none"}}), |_| Vec::new()));
         let public = hmac::Key::new(hmac::HMAC_SHA256, pair(PROVIDER).public_key().as_ref());
         let confused = |message: &[u8]| hmac::sign(&public, message).as_ref().to_vec();
-        assert!(!taken(&json!({"header": {"alg": "HS256"}}), confused));
-        assert!(!taken(&json!({"header": {"kid": "other"}}), by(PROVIDER)));
+        assert!(!is_accepted(&json!({"header": {"alg": "HS256"}}), confused));
+        assert!(!is_accepted(&json!({"header": {"kid": "other"}}), by(PROVIDER)));
         let url = "https://example.org/keys";
         for header in [json!({}), json!({"jwk": jwk(FORGER)}), json!({"jku": url, "x5u": url})] {
-            assert!(!taken(&json!({"header": header}), by(FORGER)), "{header}");
+            assert!(!is_accepted(&json!({"header": header}), by(FORGER)), "{header}");
         }
     }
 }

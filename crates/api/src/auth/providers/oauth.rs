@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use novacron_model::identity::provider::{PENDING, ProviderAnswer, SLOW_DOWN};
+use novacron_model::identity::provider::{PENDING, ProviderResponse, SLOW_DOWN};
 use novacron_model::{Error, Result, Seconds};
 use reqwest::{Method, header};
 use serde::Deserialize;
@@ -55,11 +55,11 @@ pub struct DeviceAuthorization {
     #[serde(alias = "verification_url")]
     pub verification_uri: String,
     pub verification_uri_complete: Option<String>,
-    #[serde(default = "usual_interval")]
+    #[serde(default = "default_interval")]
     pub interval: Seconds,
 }
 
-fn usual_interval() -> Seconds {
+fn default_interval() -> Seconds {
     Seconds(5)
 }
 
@@ -82,16 +82,16 @@ impl Client {
 
     /// Exchanges the authorization code for tokens, after checking that the response matches this
     /// sign-in.
-    pub async fn redeem(&self, browser: &Browser, answer: &ProviderAnswer) -> Result<Tokens> {
-        if answer.state.as_ref() != Some(&browser.state) {
+    pub async fn redeem(&self, browser: &Browser, response: &ProviderResponse) -> Result<Tokens> {
+        if response.state.as_ref() != Some(&browser.state) {
             return Err(refused("the provider's response belongs to another sign-in"));
         }
         // RFC 9207, section 2.4.
-        let must_tell = self.server.authorization_response_iss_parameter_supported;
-        if answer.iss.as_ref().map_or(must_tell, |issuer| *issuer != self.server.issuer) {
+        let iss_required = self.server.authorization_response_iss_parameter_supported;
+        if response.iss.as_ref().map_or(iss_required, |issuer| *issuer != self.server.issuer) {
             return Err(refused("the response is not from the expected provider"));
         }
-        let code = answer
+        let code = response
             .code
             .as_deref()
             .ok_or_else(|| refused("the provider returned no authorization code"))?;
@@ -122,9 +122,9 @@ impl Client {
         let mut request = http::request(Method::POST, url)?;
         let mut fields = fields.to_vec();
         let methods = &self.server.token_endpoint_auth_methods_supported;
-        let takes = |method| methods.iter().any(|each| each == method);
-        let in_form =
-            self.server.issuer == GOOGLE || (takes(SECRET_IN_FORM) && !takes(SECRET_IN_HEADER));
+        let supports = |method| methods.iter().any(|supported| supported == method);
+        let in_form = self.server.issuer == GOOGLE
+            || (supports(SECRET_IN_FORM) && !supports(SECRET_IN_HEADER));
         let in_header = self.secret.as_ref().filter(|_| !in_form);
         match in_header {
             Some(secret) => request = request.basic_auth(encoded(&self.id), Some(encoded(secret))),
@@ -151,13 +151,13 @@ fn encoded(text: &str) -> String {
 }
 
 fn failure(error: &str, description: Option<&str>) -> Error {
-    let said = description.map_or_else(|| error.to_owned(), |more| format!("{error} ({more})"));
-    let said: String = said.chars().filter(|letter| !letter.is_control()).take(300).collect();
-    let waits = Error::conflict("this sign-in has not been approved yet");
+    let detail = description.map_or_else(|| error.to_owned(), |more| format!("{error} ({more})"));
+    let detail: String = detail.chars().filter(|letter| !letter.is_control()).take(300).collect();
+    let pending = Error::conflict("this sign-in has not been approved yet");
     match error {
-        "authorization_pending" => waits.at(PENDING).hint("poll again after the interval"),
-        "slow_down" => waits.at(SLOW_DOWN).hint("add five seconds to the interval"),
-        "invalid_client" | "unauthorized_client" | "invalid_scope" => http::unusable(said),
-        _ => refused(format!("the provider reported {said}")),
+        "authorization_pending" => pending.at(PENDING).hint("poll again after the interval"),
+        "slow_down" => pending.at(SLOW_DOWN).hint("add five seconds to the interval"),
+        "invalid_client" | "unauthorized_client" | "invalid_scope" => http::unusable(detail),
+        _ => refused(format!("the provider reported {detail}")),
     }
 }

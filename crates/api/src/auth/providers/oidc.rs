@@ -32,28 +32,28 @@ pub async fn profile(
     let token =
         tokens.id_token.as_ref().ok_or_else(|| http::unusable("it returned no ID token"))?;
     let keys = http::get(&client.server.jwks_uri, None).await?;
-    let proven =
+    let verified =
         Expected { issuer: &spec.issuer, client: &client.id, nonce }.verify(token, &keys)?;
     let groups_claim = spec.groups_claim.as_deref().unwrap_or("groups");
     // Entra omits groups beyond 200. Treating that as no groups would revoke the user's roles and
     // tokens.
-    if proven["_claim_names"].get(groups_claim).is_some() {
+    if verified["_claim_names"].get(groups_claim).is_some() {
         return Err(http::unusable("it omitted your groups because there are too many"));
     }
-    let mut more = Value::Null;
+    let mut userinfo = Value::Null;
     if let Some(url) = &client.server.userinfo_endpoint
-        && (claim(&proven, groups_claim).is_none() || login(&proven).is_none())
+        && (claim(&verified, groups_claim).is_none() || login(&verified).is_none())
     {
-        more = http::get(url, Some(&tokens.access_token)).await?;
-        if more["sub"] != proven["sub"] {
+        userinfo = http::get(url, Some(&tokens.access_token)).await?;
+        if userinfo["sub"] != verified["sub"] {
             return Err(refused("the provider's userinfo and ID token name different users"));
         }
     }
-    let either = |name| claim(&proven, name).or_else(|| claim(&more, name));
+    let either = |name| claim(&verified, name).or_else(|| claim(&userinfo, name));
     let text = |name| either(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     Ok(Profile {
         subject: text("sub"),
-        login: login(&proven).or_else(|| login(&more)).unwrap_or_default().to_owned(),
+        login: login(&verified).or_else(|| login(&userinfo)).unwrap_or_default().to_owned(),
         full_name: text("name"),
         email: text("email"),
         groups: either(groups_claim).map(texts).unwrap_or_default(),

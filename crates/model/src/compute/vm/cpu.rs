@@ -42,51 +42,54 @@ const LEVELS: [&[&str]; 3] = [
 impl Cpu {
     pub fn new<'a>(vendor: &str, features: impl IntoIterator<Item = &'a str>) -> Self {
         let all: BTreeSet<&str> = features.into_iter().collect();
-        let whole = LEVELS.iter().take_while(|adds| adds.iter().all(|each| all.contains(each)));
-        let whole = whole.count();
-        let beyond = all.into_iter().filter(|each| !up_to(whole).any(|known| known == *each));
+        let levels =
+            LEVELS.iter().take_while(|adds| adds.iter().all(|feature| all.contains(feature)));
+        let levels = levels.count();
+        let extra = all
+            .into_iter()
+            .filter(|feature| !features_up_to(levels).any(|known| known == *feature));
         Self {
             vendor: vendor.to_owned(),
-            level: u8::try_from(whole + 1).unwrap_or(1),
-            features: beyond.map(str::to_owned).collect(),
+            level: u8::try_from(levels + 1).unwrap_or(1),
+            features: extra.map(str::to_owned).collect(),
         }
     }
 
     /// Every feature by its name.
     pub fn all(&self) -> BTreeSet<&str> {
-        let whole = usize::from(self.level.saturating_sub(1));
-        up_to(whole).chain(self.features.iter().map(String::as_str)).collect()
+        let levels = usize::from(self.level.saturating_sub(1));
+        features_up_to(levels).chain(self.features.iter().map(String::as_str)).collect()
     }
 
     /// The features of `other` that this CPU lacks.
     pub fn lacks<'a>(&self, other: &'a Self) -> Vec<&'a str> {
         let own = self.all();
-        other.all().into_iter().filter(|each| !own.contains(each)).collect()
+        other.all().into_iter().filter(|feature| !own.contains(feature)).collect()
     }
 
     /// The features common to this CPU and all `others` of the same vendor. Running guests never
     /// migrate between vendors.
     pub fn in_common<'a>(&self, others: impl IntoIterator<Item = &'a Self>) -> Self {
-        let alike = others.into_iter().filter(|other| other.vendor == self.vendor);
-        let common = alike.fold(self.all(), |mut common, other| {
-            let theirs = other.all();
-            common.retain(|each| theirs.contains(each));
+        let same_vendor = others.into_iter().filter(|other| other.vendor == self.vendor);
+        let common = same_vendor.fold(self.all(), |mut common, other| {
+            let other_features = other.all();
+            common.retain(|feature| other_features.contains(feature));
             common
         });
         Self::new(&self.vendor, common)
     }
 }
 
-/// The features of the first `whole` levels above level 1.
-fn up_to<'a>(whole: usize) -> impl Iterator<Item = &'a str> {
-    LEVELS.iter().take(whole).flat_map(|adds| adds.iter().copied())
+/// The features of the first `levels` levels above level 1.
+fn features_up_to<'a>(levels: usize) -> impl Iterator<Item = &'a str> {
+    LEVELS.iter().take(levels).flat_map(|adds| adds.iter().copied())
 }
 
 impl fmt::Display for Cpu {
     /// `x86-64-v3 aes adx`
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "x86-64-v{}", self.level)?;
-        self.features.iter().try_for_each(|each| write!(f, " {each}"))
+        self.features.iter().try_for_each(|feature| write!(f, " {feature}"))
     }
 }
 
@@ -95,23 +98,24 @@ mod tests {
     use super::*;
 
     fn cpu(level: usize, more: &[&str]) -> Cpu {
-        Cpu::new("AuthenticAMD", up_to(level - 1).chain(more.iter().copied()))
+        Cpu::new("AuthenticAMD", features_up_to(level - 1).chain(more.iter().copied()))
     }
 
     #[test]
-    fn a_level_stands_for_its_features() {
+    fn level_implies_its_features() {
         let new = cpu(3, &["aes"]);
         assert_eq!(new.to_string(), "x86-64-v3 aes");
         assert!(new.all().contains("avx2") && new.all().contains("ssse3"));
         // With a partial level, the remaining features are listed by name.
-        let gap = Cpu::new("AuthenticAMD", new.all().into_iter().filter(|each| *each != "avx2"));
+        let gap =
+            Cpu::new("AuthenticAMD", new.all().into_iter().filter(|feature| *feature != "avx2"));
         assert_eq!((gap.level, gap.features.len()), (2, 9));
         assert_eq!(gap.lacks(&new), ["avx2"]);
         assert!(new.lacks(&gap).is_empty());
     }
 
     #[test]
-    fn the_baseline_is_what_all_of_a_vendor_have() {
+    fn baseline_is_the_common_features_of_one_vendor() {
         let (own, old) = (cpu(4, &["aes", "sha-ni"]), cpu(2, &["aes", "avx", "rdrand"]));
         let other = Cpu { vendor: "GenuineIntel".into(), ..cpu(1, &[]) };
         assert_eq!(own.in_common([&old, &other]), cpu(2, &["aes", "avx"]));

@@ -137,15 +137,16 @@ impl VmSpec {
 
     /// Reverts the spec to the guest's current hardware, except for disks and CD-ROMs, which can
     /// change while it runs.
-    pub fn revert_to(&mut self, had: &Hardware) {
-        (self.cpus, self.memory, self.preset) = (had.cpus, had.memory, had.preset);
-        (self.firmware, self.tpm, self.cpu_model) = (had.firmware, had.tpm, had.cpu_model);
+    pub fn revert_to(&mut self, running: &Hardware) {
+        (self.cpus, self.memory, self.preset) = (running.cpus, running.memory, running.preset);
+        (self.firmware, self.tpm, self.cpu_model) =
+            (running.firmware, running.tpm, running.cpu_model);
         let (disks, cdroms) = (&self.disks, &self.cdroms);
         let drives = disks.iter().map(|disk| disk.name.as_str());
         let drives: Vec<_> = drives.chain(cdroms.iter().map(|cdrom| cdrom.name.as_str())).collect();
-        let is_there = |name: &&String| drives.contains(&name.as_str());
-        self.boot = had.boot.iter().filter(is_there).cloned().collect();
-        self.nics = Some(had.nics.clone());
+        let exists = |name: &&String| drives.contains(&name.as_str());
+        self.boot = running.boot.iter().filter(exists).cloned().collect();
+        self.nics = Some(running.nics.clone());
     }
 }
 
@@ -154,12 +155,12 @@ impl VmSpec {
 pub(super) fn pending(spec: &VmSpec, runtime: Option<&Runtime>) -> Vec<Pending> {
     let Some(runtime) = runtime else { return Vec::new() };
     let live = matches!(runtime.state, VmState::Running | VmState::Paused | VmState::Stopping);
-    let Some(has) = runtime.hardware.as_ref().filter(|_| live) else { return Vec::new() };
-    let (mut soon, wanted) = (has.clone(), spec.hardware());
+    let Some(current) = runtime.hardware.as_ref().filter(|_| live) else { return Vec::new() };
+    let (mut converged, wanted) = (current.clone(), spec.hardware());
     let refused = |device: &str| runtime.refused.iter().find(|refused| refused.device == device);
-    for change in has.live_changes(&wanted) {
+    for change in current.live_changes(&wanted) {
         if refused(&change.device()).is_none() {
-            soon.follow(&change);
+            converged.apply_change(&change);
         }
     }
     let with_reason = |difference: Difference| Pending {
@@ -167,7 +168,7 @@ pub(super) fn pending(spec: &VmSpec, runtime: Option<&Runtime>) -> Vec<Pending> 
         reason: difference.device.and_then(|device| Some(refused(&device)?.error.message.clone())),
         text: difference.text,
     };
-    soon.differences(&wanted).into_iter().map(with_reason).collect()
+    converged.differences(&wanted).into_iter().map(with_reason).collect()
 }
 
 /// One difference between two hardware configurations.
@@ -190,17 +191,26 @@ impl Hardware {
             note("cpus", format!("CPUs {} → {}", self.cpus, wanted.cpus));
         }
         if self.cpu_model != wanted.cpu_model {
-            let text = format!("CPU model {} → {}", word(&self.cpu_model), word(&wanted.cpu_model));
+            let text = format!(
+                "CPU model {} → {}",
+                variant_name(&self.cpu_model),
+                variant_name(&wanted.cpu_model)
+            );
             note("cpu_model", text);
         }
         if self.memory != wanted.memory {
             note("memory", format!("memory {}", from_to(self.memory, wanted.memory)));
         }
         if self.preset != wanted.preset {
-            note("preset", format!("preset {} → {}", word(&self.preset), word(&wanted.preset)));
+            let (from, to) = (variant_name(&self.preset), variant_name(&wanted.preset));
+            note("preset", format!("preset {from} → {to}"));
         }
         if self.firmware != wanted.firmware {
-            let text = format!("firmware {} → {}", word(&self.firmware), word(&wanted.firmware));
+            let text = format!(
+                "firmware {} → {}",
+                variant_name(&self.firmware),
+                variant_name(&wanted.firmware)
+            );
             note("firmware", text);
         }
         if self.tpm != wanted.tpm {
@@ -210,10 +220,10 @@ impl Hardware {
             note("boot", "boot order changed".to_owned());
         }
         // Volume ownership is not visible to the guest.
-        let seen = |disk: &Disk| Disk { owned: false, ..disk.clone() };
-        let [has, wants] =
-            [&self.disks, &wanted.disks].map(|disks| disks.iter().map(seen).collect::<Vec<_>>());
-        all.extend(devices("disks", "disk", &has, &wants, |disk| &disk.name));
+        let guest_view = |disk: &Disk| Disk { owned: false, ..disk.clone() };
+        let [current, wants] = [&self.disks, &wanted.disks]
+            .map(|disks| disks.iter().map(guest_view).collect::<Vec<_>>());
+        all.extend(devices("disks", "disk", &current, &wants, |disk| &disk.name));
         let drive = "CD-ROM drive";
         all.extend(devices("cdroms", drive, &self.cdroms, &wanted.cdroms, |cdrom| &cdrom.name));
         all.extend(nics(&self.nics, &wanted.nics));
@@ -221,15 +231,15 @@ impl Hardware {
     }
 }
 
-fn nics(has: &[Nic], wants: &[Nic]) -> Option<Difference> {
-    if has == wants {
+fn nics(current: &[Nic], wants: &[Nic]) -> Option<Difference> {
+    if current == wants {
         return None;
     }
-    if has.len() != wants.len() {
-        let text = format!("NICs {} → {}", has.len(), wants.len());
+    if current.len() != wants.len() {
+        let text = format!("NICs {} → {}", current.len(), wants.len());
         return Some(Difference { field: "nics", device: None, text });
     }
-    let changed = has.iter().zip(wants).position(|(has, wants)| has != wants);
+    let changed = current.iter().zip(wants).position(|(current, wants)| current != wants);
     let device = changed.map(super::live::nic_device);
     Some(Difference { field: "nics", device, text: "NICs changed".to_owned() })
 }
@@ -238,24 +248,24 @@ fn nics(has: &[Nic], wants: &[Nic]) -> Option<Difference> {
 fn devices<T: PartialEq>(
     field: &'static str,
     noun: &str,
-    has: &[T],
+    current: &[T],
     wants: &[T],
     name: impl Fn(&T) -> &Name,
 ) -> Vec<Difference> {
-    let find = |list: &[T], wanted: &Name| list.iter().position(|each| name(each) == wanted);
-    let differs = |each: &T, how: &str| Difference {
+    let find = |list: &[T], wanted: &Name| list.iter().position(|item| name(item) == wanted);
+    let differs = |item: &T, how: &str| Difference {
         field,
-        device: Some(name(each).to_string()),
-        text: format!("{noun} \"{}\" {how}", name(each)),
+        device: Some(name(item).to_string()),
+        text: format!("{noun} \"{}\" {how}", name(item)),
     };
-    let gone = has.iter().filter(|each| find(wants, name(each)).is_none());
-    let mut all: Vec<_> = gone.map(|each| differs(each, "removed")).collect();
-    all.extend(wants.iter().filter_map(|each| match find(has, name(each)) {
-        None => Some(differs(each, "added")),
-        Some(index) if has[index] != *each => Some(differs(each, "changed")),
+    let removed = current.iter().filter(|item| find(wants, name(item)).is_none());
+    let mut all: Vec<_> = removed.map(|item| differs(item, "removed")).collect();
+    all.extend(wants.iter().filter_map(|item| match find(current, name(item)) {
+        None => Some(differs(item, "added")),
+        Some(index) if current[index] != *item => Some(differs(item, "changed")),
         Some(_) => None,
     }));
-    if all.is_empty() && has != wants {
+    if all.is_empty() && current != wants {
         all.push(Difference { field, device: None, text: format!("order of the {noun}s") });
     }
     all
@@ -271,9 +281,9 @@ fn from_to(from: Bytes, to: Bytes) -> String {
 }
 
 /// The serialized name of a unit enum variant.
-fn word(value: &(impl Serialize + fmt::Debug)) -> String {
+fn variant_name(value: &(impl Serialize + fmt::Debug)) -> String {
     match serde_json::to_value(value) {
-        Ok(serde_json::Value::String(word)) => word,
+        Ok(serde_json::Value::String(name)) => name,
         _ => format!("{value:?}"),
     }
 }
@@ -294,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_said_in_words() {
+    fn differences_are_described() {
         use serde_json::json;
         let gib = Bytes::GIB;
         assert_eq!(
@@ -322,22 +332,22 @@ mod tests {
         assert!(texts(json!({}), json!({"notes": "x", "restart": "never"})).is_empty());
         let root =
             |owned: bool| json!({"disks": [{"name": "root", "volume": "a", "owned": owned}]});
-        assert!(texts(root(true), root(false)).is_empty(), "the guest sees the same");
+        assert!(texts(root(true), root(false)).is_empty(), "ownership is not visible to the guest");
     }
 
     #[test]
-    fn hardware_can_be_asked_for_again() {
-        let had = spec(serde_json::json!({"cpus": 3, "tpm": true, "nics": [{}]}));
+    fn spec_reverts_to_running_hardware() {
+        let running = spec(serde_json::json!({"cpus": 3, "tpm": true, "nics": [{}]}));
         let mut wants = spec(serde_json::json!({"notes": "kept"}));
-        wants.revert_to(&had.hardware());
-        assert_eq!((wants.hardware(), wants.notes.as_str()), (had.hardware(), "kept"));
+        wants.revert_to(&running.hardware());
+        assert_eq!((wants.hardware(), wants.notes.as_str()), (running.hardware(), "kept"));
     }
 
     #[test]
-    fn only_a_live_guest_waits_for_anything() {
+    fn only_a_running_guest_has_pending_changes() {
         let spec = spec(serde_json::json!({"cpus": 4}));
-        let has = Hardware { cpus: 2, ..spec.hardware() };
-        let mut runtime = Runtime { hardware: Some(has), ..Runtime::default() };
+        let current = Hardware { cpus: 2, ..spec.hardware() };
+        let mut runtime = Runtime { hardware: Some(current), ..Runtime::default() };
         assert!(pending(&spec, None).is_empty());
         runtime.state = VmState::Running;
         assert_eq!(pending(&spec, Some(&runtime)).len(), 1);
@@ -346,16 +356,16 @@ mod tests {
     }
 
     #[test]
-    fn what_a_guest_takes_while_it_runs_waits_only_if_it_was_refused() {
+    fn live_change_is_pending_only_if_refused() {
         let spec = spec(serde_json::json!({"disks": [{"name": "data", "volume": "a"}]}));
         let hardware = Some(VmSpec::default().hardware());
         let mut runtime = Runtime { state: VmState::Running, hardware, ..Runtime::default() };
-        assert!(pending(&spec, Some(&runtime)).is_empty(), "it is on its way");
+        assert!(pending(&spec, Some(&runtime)).is_empty(), "it will be hot-plugged");
         let error = Error::conflict("there is no free slot");
         let device = "data".to_owned();
         runtime.refused = vec![RefusedChange { device, generation: 1, error }];
-        let waits = pending(&spec, Some(&runtime));
-        assert_eq!(waits[0].text, "disk \"data\" added");
-        assert_eq!(waits[0].reason.as_deref(), Some("there is no free slot"));
+        let changes = pending(&spec, Some(&runtime));
+        assert_eq!(changes[0].text, "disk \"data\" added");
+        assert_eq!(changes[0].reason.as_deref(), Some("there is no free slot"));
     }
 }

@@ -39,14 +39,15 @@ impl LiveChange {
 /// completion can reconcile the affected device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum BegunChange {
+#[schema(as = BegunChange)]
+pub enum StartedChange {
     /// The named drive may hold either the old or the new medium.
     Medium(String),
     /// Each of these forwards may or may not exist.
     Ports { nic: usize, ends: Vec<PortForward>, begins: Vec<PortForward> },
 }
 
-impl BegunChange {
+impl StartedChange {
     /// Same as [`LiveChange::device`].
     pub fn device(&self) -> String {
         match self {
@@ -73,25 +74,25 @@ impl Hardware {
     /// The live changes that lead towards `wanted`, in execution order. A disk that reuses another
     /// disk's name waits until that disk is detached.
     pub fn live_changes(&self, wanted: &Self) -> Vec<LiveChange> {
-        let gone = self.disks.iter().filter(|disk| !has_disk(&wanted.disks, disk));
-        let mut changes: Vec<_> = gone.cloned().map(LiveChange::Detach).collect();
-        let free = |disk: &&Disk| self.disks.iter().all(|had| had.name != disk.name);
+        let removed = self.disks.iter().filter(|disk| !has_disk(&wanted.disks, disk));
+        let mut changes: Vec<_> = removed.cloned().map(LiveChange::Detach).collect();
+        let free = |disk: &&Disk| self.disks.iter().all(|old| old.name != disk.name);
         let new = wanted.disks.iter().filter(|disk| !has_disk(&self.disks, disk)).filter(free);
         changes.extend(new.cloned().map(LiveChange::Attach));
-        changes.extend(self.cdroms.iter().filter_map(|had| {
-            let drive = wanted.cdroms.iter().find(|cdrom| cdrom.name == had.name)?;
-            (drive.image != had.image).then(|| LiveChange::Medium(drive.clone()))
+        changes.extend(self.cdroms.iter().filter_map(|old| {
+            let drive = wanted.cdroms.iter().find(|cdrom| cdrom.name == old.name)?;
+            (drive.image != old.image).then(|| LiveChange::Medium(drive.clone()))
         }));
         if self.nics.len() == wanted.nics.len() {
             let pairs = self.nics.iter().zip(&wanted.nics).enumerate();
-            changes.extend(pairs.filter_map(|(index, (had, wants))| ports(index, had, wants)));
+            changes.extend(pairs.filter_map(|(index, (old, desired))| ports(index, old, desired)));
         }
         changes
     }
 
     /// Like `live_changes`, after the `begun` changes were interrupted: their devices are
     /// reconciled even if the wanted configuration equals the old one.
-    pub fn live_changes_after(&self, begun: &[BegunChange], wanted: &Self) -> Vec<LiveChange> {
+    pub fn live_changes_after(&self, begun: &[StartedChange], wanted: &Self) -> Vec<LiveChange> {
         let mut changes = self.live_changes(wanted);
         for begun in begun {
             if let Some(change) = self.reconcile_device(begun, wanted) {
@@ -104,23 +105,24 @@ impl Hardware {
 
     /// Reconciles the device of an interrupted change. Settings that need a restart are left
     /// unchanged.
-    fn reconcile_device(&self, begun: &BegunChange, wanted: &Self) -> Option<LiveChange> {
+    fn reconcile_device(&self, begun: &StartedChange, wanted: &Self) -> Option<LiveChange> {
         match begun {
-            BegunChange::Medium(name) => {
+            StartedChange::Medium(name) => {
                 let named = |cdrom: &&Cdrom| cdrom.name.as_str() == name;
-                let had = self.cdroms.iter().find(named)?;
-                let wants = wanted.cdroms.iter().find(named).unwrap_or(had);
-                Some(LiveChange::Medium(wants.clone()))
+                let old = self.cdroms.iter().find(named)?;
+                let desired = wanted.cdroms.iter().find(named).unwrap_or(old);
+                Some(LiveChange::Medium(desired.clone()))
             }
-            BegunChange::Ports { nic, ends, begins } => {
-                let had = self.nics.get(*nic)?;
-                let wants = wanted.nics.get(*nic).filter(|_| self.nics.len() == wanted.nics.len());
-                let ports = &wants.filter(|wants| same_nic(had, wants)).unwrap_or(had).ports;
-                let maybe = [without(begins, &had.ports), had.ports.clone()].concat();
+            StartedChange::Ports { nic, ends, begins } => {
+                let old = self.nics.get(*nic)?;
+                let desired =
+                    wanted.nics.get(*nic).filter(|_| self.nics.len() == wanted.nics.len());
+                let ports = &desired.filter(|desired| same_nic(old, desired)).unwrap_or(old).ports;
+                let maybe = [without(begins, &old.ports), old.ports.clone()].concat();
                 Some(LiveChange::Ports {
                     nic: *nic,
                     ends: without(&maybe, ports),
-                    begins: without(ports, &without(&had.ports, ends)),
+                    begins: without(ports, &without(&old.ports, ends)),
                     ports: ports.clone(),
                 })
             }
@@ -128,10 +130,10 @@ impl Hardware {
     }
 
     /// Records a completed change.
-    pub fn follow(&mut self, change: &LiveChange) {
+    pub fn apply_change(&mut self, change: &LiveChange) {
         match change {
             LiveChange::Detach(disk) => {
-                self.disks.retain(|had| !same_disk(had, disk));
+                self.disks.retain(|old| !same_disk(old, disk));
                 self.boot.retain(|name| name != disk.name.as_str());
             }
             LiveChange::Attach(disk) if has_disk(&self.disks, disk) => {}
@@ -157,20 +159,20 @@ fn same_disk(one: &Disk, other: &Disk) -> bool {
 }
 
 fn has_disk(disks: &[Disk], disk: &Disk) -> bool {
-    disks.iter().any(|each| same_disk(each, disk))
+    disks.iter().any(|other| same_disk(other, disk))
 }
 
 /// The change of port forwards, if the NIC's network and model are unchanged.
-fn ports(index: usize, had: &Nic, wants: &Nic) -> Option<LiveChange> {
-    if !same_nic(had, wants) || had.ports == wants.ports {
+fn ports(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
+    if !same_nic(old, desired) || old.ports == desired.ports {
         return None;
     }
-    let (ends, begins) = (without(&had.ports, &wants.ports), without(&wants.ports, &had.ports));
-    Some(LiveChange::Ports { nic: index, ends, begins, ports: wants.ports.clone() })
+    let (ends, begins) = (without(&old.ports, &desired.ports), without(&desired.ports, &old.ports));
+    Some(LiveChange::Ports { nic: index, ends, begins, ports: desired.ports.clone() })
 }
 
-fn same_nic(had: &Nic, wants: &Nic) -> bool {
-    (&had.network, had.model) == (&wants.network, wants.model)
+fn same_nic(old: &Nic, desired: &Nic) -> bool {
+    (&old.network, old.model) == (&desired.network, desired.model)
 }
 
 fn without(ports: &[PortForward], others: &[PortForward]) -> Vec<PortForward> {
@@ -190,19 +192,19 @@ mod tests {
 
     /// Applies all changes and returns the affected devices.
     fn devices(from: serde_json::Value, to: serde_json::Value) -> Vec<String> {
-        let (mut has, wants) = (machine(from), machine(to));
+        let (mut current, desired) = (machine(from), machine(to));
         let mut devices = Vec::new();
-        while let Some(change) = has.live_changes(&wants).into_iter().next() {
-            has.follow(&change);
+        while let Some(change) = current.live_changes(&desired).into_iter().next() {
+            current.apply_change(&change);
             devices.push(change.device());
-            assert!(devices.len() < 10, "{change:?} leads nowhere");
+            assert!(devices.len() < 10, "{change:?} does not converge");
         }
-        assert_eq!(has, wants);
+        assert_eq!(current, desired);
         devices
     }
 
     #[test]
-    fn disks_come_and_go_one_after_the_other() {
+    fn disks_are_detached_before_others_are_attached() {
         let root = json!({"name": "root", "volume": "a"});
         assert_eq!(
             devices(
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn media_and_forwards_follow() {
+    fn media_and_port_forwards_change_live() {
         let nic = |ports: serde_json::Value| json!([{"ports": ports}]);
         assert_eq!(
             devices(
@@ -236,43 +238,43 @@ mod tests {
     }
 
     #[test]
-    fn forwards_keep_the_order_that_they_were_asked_for_in() {
+    fn port_forwards_keep_their_spec_order() {
         let nic = |hosts: &[u16]| {
             let port = |host: &u16| json!({"host": host, "guest": 80});
             json!({"nics": [{"ports": hosts.iter().map(port).collect::<Vec<_>>()}]})
         };
         assert_eq!(devices(nic(&[1, 2]), nic(&[3, 2])), ["nic0"], "the first of two changed");
-        assert_eq!(devices(nic(&[1, 2]), nic(&[2, 1])), ["nic0"], "nothing but the order");
+        assert_eq!(devices(nic(&[1, 2]), nic(&[2, 1])), ["nic0"], "only the order changed");
         assert_eq!(devices(nic(&[1, 2, 3]), nic(&[2])), ["nic0"]);
     }
 
     #[test]
-    fn what_a_change_may_have_touched_is_made_sure_of() {
+    fn interrupted_change_is_reconciled() {
         let nics = |hosts: &[u16]| {
             let port = |host: &u16| json!({"host": host, "guest": 80});
             json!([{"ports": hosts.iter().map(port).collect::<Vec<_>>()}])
         };
         let forwards = |hosts: &[u16]| machine(json!({"nics": nics(hosts)}));
-        let had = forwards(&[1, 2]);
-        let begun = had.live_changes(&forwards(&[2, 3])).iter().find_map(BegunChange::of);
+        let old = forwards(&[1, 2]);
+        let begun = old.live_changes(&forwards(&[2, 3])).iter().find_map(StartedChange::of);
         let then = |hosts: &[u16]| {
-            let changes = had.live_changes_after(begun.as_slice(), &forwards(hosts));
+            let changes = old.live_changes_after(begun.as_slice(), &forwards(hosts));
             let [LiveChange::Ports { ends, begins, .. }] = &*changes else { panic!("{changes:?}") };
             let hosts = |ports: &[PortForward]| ports.iter().map(|p| p.host).collect::<Vec<_>>();
             (hosts(ends), hosts(begins))
         };
         assert_eq!(then(&[2, 3]), (vec![1], vec![3]), "the same again");
-        assert_eq!(then(&[1, 2]), (vec![3], vec![1]), "as it was");
+        assert_eq!(then(&[1, 2]), (vec![3], vec![1]), "reverted");
         assert_eq!(then(&[2, 4]), (vec![3, 1], vec![4]), "something else");
         // A network change waits for the next start, but the interrupted change is reconciled now.
         let elsewhere = json!({"nics": [{"network": "lan", "ports": []}]});
-        let changes = had.live_changes_after(begun.as_slice(), &machine(elsewhere));
+        let changes = old.live_changes_after(begun.as_slice(), &machine(elsewhere));
         assert!(
-            matches!(&*changes, [LiveChange::Ports { ports, .. }] if *ports == had.nics[0].ports)
+            matches!(&*changes, [LiveChange::Ports { ports, .. }] if *ports == old.nics[0].ports)
         );
 
         let drive = |image: &str| machine(json!({"cdroms": [{"name": "cd0", "image": image}]}));
-        let begun = BegunChange::of(&drive("a").live_changes(&drive("b"))[0]);
+        let begun = StartedChange::of(&drive("a").live_changes(&drive("b"))[0]);
         for image in ["a", "b", "c"] {
             let changes = drive("a").live_changes_after(begun.as_slice(), &drive(image));
             assert_eq!(changes, [LiveChange::Medium(drive(image).cdroms.remove(0))]);
@@ -280,12 +282,12 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_waits_for_a_restart() {
+    fn other_changes_wait_for_a_restart() {
         let changes = |from, to| machine(from).live_changes(&machine(to));
         assert!(changes(json!({"cpus": 1}), json!({"cpus": 2, "tpm": true})).is_empty());
         assert!(
             changes(json!({}), json!({"cdroms": [{"name": "cd0", "image": "a"}]})).is_empty(),
-            "a further drive"
+            "a new drive"
         );
         let disk = |bus: &str| json!({"disks": [{"name": "root", "volume": "a", "bus": bus}]});
         assert!(changes(disk("sata"), disk("virtio")).is_empty());

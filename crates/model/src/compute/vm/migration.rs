@@ -27,7 +27,7 @@ pub const ARRIVAL: &str = "arrival";
 /// it once the source has sent, and the target has received, the complete state. Writer: the
 /// migration controller.
 pub const SWITCH: &str = "switch";
-/// Sections `left/NODE` hold a [`Left`] each.
+/// Sections `left/NODE` hold a [`MigrationCleanup`] each.
 pub const LEFT: &str = "left";
 
 /// Default maximum downtime.
@@ -38,7 +38,7 @@ pub const DEADLINE: Seconds = Seconds(600);
 pub const DISKS_PER_SECOND: Bytes = Bytes::mib(10);
 /// Downtime in addition to the final memory transfer: sending device state and committing the new
 /// placement.
-pub const HAND_OVER_MS: u64 = 30;
+pub const SWITCHOVER_MS: u64 = 30;
 
 /// A migration in progress. Writer: the migration controller; admission creates it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -77,13 +77,13 @@ pub struct Migration {
     pub still: bool,
     /// Disks to copy because the target has no access to their pools.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub disks: Vec<MovingDisk>,
+    pub disks: Vec<MigratingDisk>,
     /// The target pool for these disks. Defaults to the pools with the same names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
     /// The forecast made before the copy started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub forecast: Option<Passage>,
+    pub forecast: Option<MigrationStats>,
     /// The guest's dirty rate is low enough for the copy to converge without throttling.
     #[serde(default)]
     pub calm: bool,
@@ -102,26 +102,27 @@ impl Migration {
     }
 
     /// The disk with this volume name, if it is being copied.
-    pub fn disk(&self, volume: &str) -> Option<&MovingDisk> {
+    pub fn disk(&self, volume: &str) -> Option<&MigratingDisk> {
         self.disks.iter().find(|disk| disk.volume.as_str() == volume)
     }
 
     /// The target pool of a disk.
-    pub fn pool_of<'a>(&'a self, disk: &'a MovingDisk) -> &'a Name {
+    pub fn pool_of<'a>(&'a self, disk: &'a MigratingDisk) -> &'a Name {
         self.pool.as_ref().unwrap_or(&disk.pool)
     }
 
     /// The disk files on the source.
-    pub fn files(&self) -> Vec<LeftFile> {
-        let file = |disk: &MovingDisk| LeftFile { volume: disk.uid, pool: disk.pool.clone() };
+    pub fn files(&self) -> Vec<LeftoverFile> {
+        let file =
+            |disk: &MigratingDisk| LeftoverFile { volume: disk.uid, pool: disk.pool.clone() };
         self.disks.iter().map(file).collect()
     }
 
     /// The disk files on the target.
-    pub fn copies(&self) -> Vec<LeftFile> {
-        let copy = |disk: &MovingDisk| {
+    pub fn target_files(&self) -> Vec<LeftoverFile> {
+        let copy = |disk: &MigratingDisk| {
             let pool = self.pool_of(disk).clone();
-            LeftFile { volume: disk.uid, pool }
+            LeftoverFile { volume: disk.uid, pool }
         };
         self.disks.iter().map(copy).collect()
     }
@@ -153,7 +154,8 @@ pub struct MigrationMethod {
 
 /// A volume that is copied from a source pool to a target pool during a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct MovingDisk {
+#[schema(as = MovingDisk)]
+pub struct MigratingDisk {
     pub volume: Name,
     pub uid: Uuid,
     /// Its pool on the source.
@@ -191,7 +193,7 @@ pub enum MigrationStep {
 
 impl MigrationStep {
     /// Whether the migration is proceeding and the VM is still placed on the source.
-    pub fn is_going(self) -> bool {
+    pub fn is_in_progress(self) -> bool {
         matches!(self, Self::Prepare | Self::Snapshots | Self::Copy | Self::PostCopy)
     }
 }
@@ -207,15 +209,16 @@ pub struct MigrationSide {
     pub error: Option<Error>,
     /// Migration statistics, as far as this side knows them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub passage: Option<Passage>,
+    pub passage: Option<MigrationStats>,
     /// The source's measurements before the copy, if available.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pace: Option<Pace>,
+    pub pace: Option<MigrationRates>,
 }
 
 /// The measurements that a migration forecast is based on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Pace {
+#[schema(as = Pace)]
+pub struct MigrationRates {
     /// Guest memory in use, which must be sent at least once.
     pub memory: Bytes,
     /// Dirty rate, in bytes per second.
@@ -246,7 +249,8 @@ pub enum SideState {
 
 /// Migration statistics, forecast or measured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Passage {
+#[schema(as = Passage)]
+pub struct MigrationStats {
     /// Milliseconds from the first byte until the guest resumes.
     pub total_ms: u64,
     /// Downtime in milliseconds.
@@ -257,28 +261,30 @@ pub struct Passage {
     pub passes: u64,
 }
 
-impl Passage {
+impl MigrationStats {
     /// Adds the time and bytes of an earlier phase.
-    pub fn after(self, ahead: Self) -> Self {
-        let bytes = Bytes(self.bytes.0.saturating_add(ahead.bytes.0));
-        Self { total_ms: self.total_ms.saturating_add(ahead.total_ms), bytes, ..self }
+    pub fn after(self, earlier: Self) -> Self {
+        let bytes = Bytes(self.bytes.0.saturating_add(earlier.bytes.0));
+        Self { total_ms: self.total_ms.saturating_add(earlier.total_ms), bytes, ..self }
     }
 }
 
 /// A node that still has to clean up after a migration of the VM. Writer: the migration controller;
 /// the node's agent removes its own entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Left {
+#[schema(as = Left)]
+pub struct MigrationCleanup {
     pub node: Name,
     /// Leftover files of disks that were migrated away, or whose migration to this node was rolled
     /// back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub files: Vec<LeftFile>,
+    pub files: Vec<LeftoverFile>,
 }
 
 /// A leftover file of a volume that belongs to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct LeftFile {
+#[schema(as = LeftFile)]
+pub struct LeftoverFile {
     /// The volume's uid.
     pub volume: Uuid,
     pub pool: Name,

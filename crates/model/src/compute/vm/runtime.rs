@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use super::device::Disk;
 use super::hardware::Hardware;
-use super::live::BegunChange;
+use super::live::StartedChange;
 use super::{Placement, VmState};
 use crate::error::Error;
 use crate::task::Action;
@@ -50,7 +50,7 @@ pub struct Runtime {
     pub exit: Option<Exit>,
     /// Completed requests; compare with `orders`.
     #[serde(default)]
-    pub done: OrdersDone,
+    pub done: CompletedRequests,
     /// The last verb that failed; the guest's state was unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
@@ -67,7 +67,7 @@ pub struct Runtime {
     pub plugging: Option<Disk>,
     /// Media and port forward changes that were started and are not known to have completed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub begun: Vec<BegunChange>,
+    pub begun: Vec<StartedChange>,
     /// Hardware changes that could not be applied live; they take effect at the next start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<RefusedChange>,
@@ -75,8 +75,8 @@ pub struct Runtime {
 
 impl Runtime {
     /// Whether this status is from a previous node, and the current node has not reported yet.
-    pub fn is_stale(&self, now: &Placement) -> bool {
-        self.epoch != 0 && self.epoch < now.epoch && !now.is_of(self.epoch)
+    pub fn is_stale(&self, placement: &Placement) -> bool {
+        self.epoch != 0 && self.epoch < placement.epoch && !placement.owns_epoch(self.epoch)
     }
 }
 
@@ -118,7 +118,8 @@ pub struct Failure {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct OrdersDone {
+#[schema(as = OrdersDone)]
+pub struct CompletedRequests {
     #[serde(default)]
     pub restart: u64,
     #[serde(default)]

@@ -94,10 +94,10 @@ impl Cadence {
     }
 
     /// The latest due time at or before `now`.
-    pub fn due(self, at: TimeOfDay, now: Time) -> Time {
-        let Some((period, offset)) = self.period(at) else {
-            let first = month(now, 0, at);
-            return if first > now { month(now, -1, at) } else { first };
+    pub fn due(self, time_of_day: TimeOfDay, now: Time) -> Time {
+        let Some((period, offset)) = self.period(time_of_day) else {
+            let first = month(now, 0, time_of_day);
+            return if first > now { month(now, -1, time_of_day) } else { first };
         };
         Time(
             now.0
@@ -109,18 +109,18 @@ impl Cadence {
     }
 
     /// The next due time after `due`.
-    pub fn after(self, at: TimeOfDay, due: Time) -> Time {
+    pub fn after(self, time_of_day: TimeOfDay, due: Time) -> Time {
         // A schedule whose time of day has changed may be due once more in the same period.
-        let due = self.due(at, due);
-        match self.period(at) {
+        let due = self.due(time_of_day, due);
+        match self.period(time_of_day) {
             Some((period, _)) => Time(due.0.saturating_add(period)),
-            None => month(due, 1, at),
+            None => month(due, 1, time_of_day),
         }
     }
 
     /// Period length and offset from the Unix epoch; `None` for months, which vary in length.
-    fn period(self, at: TimeOfDay) -> Option<(i64, i64)> {
-        let minutes = i64::from(at.0);
+    fn period(self, time_of_day: TimeOfDay) -> Option<(i64, i64)> {
+        let minutes = i64::from(time_of_day.0);
         match self {
             Self::Hourly => Some((HOUR, minutes % 60 * MINUTE)),
             Self::Daily => Some((DAY, minutes * MINUTE)),
@@ -152,11 +152,11 @@ fn zoned(time: Time) -> jiff::Zoned {
 }
 
 /// The first of the month of `time`, or of one that is `months` later.
-fn month(time: Time, months: i32, at: TimeOfDay) -> Time {
+fn month(time: Time, months: i32, time_of_day: TimeOfDay) -> Time {
     let first = zoned(time).date().first_of_month();
     let first = first.checked_add(months.months()).unwrap_or(first);
     let stamp = first.to_zoned(TimeZone::UTC).map(|first| first.timestamp());
-    Time(stamp.unwrap_or_default().as_millisecond() + i64::from(at.0) * MINUTE)
+    Time(stamp.unwrap_or_default().as_millisecond() + i64::from(time_of_day.0) * MINUTE)
 }
 
 /// A time of day: `HH:MM`, UTC.
@@ -246,23 +246,29 @@ mod tests {
 
     #[test]
     fn runs_are_due_at_their_time_of_day() {
-        let at: TimeOfDay = "02:30".parse().unwrap();
+        let time_of_day: TimeOfDay = "02:30".parse().unwrap();
         // A Monday.
         let now = time("2026-11-23T02:29:59Z");
-        let due = |cadence: Cadence| cadence.due(at, now).to_string();
+        let due = |cadence: Cadence| cadence.due(time_of_day, now).to_string();
         assert_eq!(due(Cadence::Hourly), "2026-11-23T01:30:00Z");
         assert_eq!(due(Cadence::Daily), "2026-11-22T02:30:00Z");
         assert_eq!(due(Cadence::Weekly), "2026-11-16T02:30:00Z");
         assert_eq!(due(Cadence::Monthly), "2026-11-01T02:30:00Z");
         for cadence in Cadence::ALL {
-            let (due, next) = (cadence.due(at, now), cadence.after(at, cadence.due(at, now)));
+            let (due, next) = (
+                cadence.due(time_of_day, now),
+                cadence.after(time_of_day, cadence.due(time_of_day, now)),
+            );
             assert!(due <= now && now < next, "{cadence}");
-            assert_eq!(cadence.due(at, next), next, "{cadence}");
+            assert_eq!(cadence.due(time_of_day, next), next, "{cadence}");
         }
-        let january = Cadence::Monthly.due(at, time("2027-01-01T02:00:00Z"));
+        let january = Cadence::Monthly.due(time_of_day, time("2027-01-01T02:00:00Z"));
         assert_eq!(january.to_string(), "2026-12-01T02:30:00Z");
-        assert_eq!(Cadence::Monthly.after(at, january).to_string(), "2027-01-01T02:30:00Z");
-        assert_eq!(Cadence::Daily.due(at, Time(-1)), Time(-DAY + 150 * MINUTE));
+        assert_eq!(
+            Cadence::Monthly.after(time_of_day, january).to_string(),
+            "2027-01-01T02:30:00Z"
+        );
+        assert_eq!(Cadence::Daily.due(time_of_day, Time(-1)), Time(-DAY + 150 * MINUTE));
     }
 
     #[test]
@@ -281,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_wants_something_within_reason() {
+    fn schedule_must_keep_a_valid_number_of_snapshots() {
         assert!(SnapshotSchedule::default().check().is_err());
         assert!(SnapshotSchedule { daily: 7, ..SnapshotSchedule::default() }.check().is_ok());
         let greedy = SnapshotSchedule { hourly: 1001, ..SnapshotSchedule::default() };
