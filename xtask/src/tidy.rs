@@ -1,6 +1,6 @@
-//! The ratchets: rules of the house that a compiler does not check.
+//! Project rules that the compiler does not check.
 //!
-//! Each rule returns its breaches; all are printed, then the run fails. Tests are left out of the
+//! Each rule returns its violations; all are printed, then the run fails. Tests are exempt from the
 //! size rules, because a long list of cases reads well.
 
 mod functions;
@@ -15,18 +15,18 @@ use anyhow::{Result, bail};
 pub fn run() -> Result<()> {
     let root = root();
     let sources = sources::read(&root)?;
-    let mut breaches = layers::breaches(&root)?;
-    breaches.extend(sources::breaches(&sources));
-    breaches.extend(functions::breaches(&sources));
-    breaches.extend(words::breaches(&sources));
-    if breaches.is_empty() {
-        println!("tidy: {} files keep the rules", sources.len());
+    let mut violations = layers::violations(&root)?;
+    violations.extend(sources::violations(&sources));
+    violations.extend(functions::violations(&sources));
+    violations.extend(words::violations(&sources));
+    if violations.is_empty() {
+        println!("tidy: {} files pass", sources.len());
         return Ok(());
     }
-    for breach in &breaches {
-        println!("tidy: {breach}");
+    for violation in &violations {
+        println!("tidy: {violation}");
     }
-    bail!("{} breaches of the rules", breaches.len())
+    bail!("{} rule violations", violations.len())
 }
 
 /// The root of the checkout that contains the current directory.

@@ -6,13 +6,13 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const TRIM_EVERY: Duration = Duration::from_millis(500);
+const TRIM_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Periodically returns free memory to the OS. Mimalloc does so only while it is in use, so an idle
 /// daemon would otherwise keep the memory of its last burst.
-pub async fn keep_trimmed() {
+pub async fn trim_periodically() {
     loop {
-        tokio::time::sleep(TRIM_EVERY).await;
+        tokio::time::sleep(TRIM_INTERVAL).await;
         trim();
     }
 }
@@ -33,10 +33,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_free_goes_back() {
-        let hashing = std::hint::black_box(vec![1_u8; 64 << 20]);
+    fn trim_returns_free_memory_to_the_os() {
+        let buffer = std::hint::black_box(vec![1_u8; 64 << 20]);
         let full_kib = status("VmRSS:");
-        drop(hashing);
+        drop(buffer);
         trim();
         assert!(status("VmRSS:") < full_kib - (48 << 10));
     }

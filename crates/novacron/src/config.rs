@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use novacron_api::RateLimits;
 use novacron_cli::Globals;
+use novacron_cluster::ClusterConfig;
 use novacron_model::{Bytes, Name, Seconds};
 use novacron_storage::catalogue::Catalogue;
 use serde::{Deserialize, Serialize};
@@ -167,7 +168,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    pub fn every(&self) -> Duration {
+    pub fn sample_interval(&self) -> Duration {
         Duration::from_secs(self.interval)
     }
 }
@@ -187,7 +188,7 @@ pub struct History {
 }
 
 impl History {
-    pub fn keep(&self) -> Seconds {
+    pub fn retention(&self) -> Seconds {
         Seconds(self.keep_days.saturating_mul(24 * 60 * 60))
     }
 }
@@ -216,9 +217,14 @@ impl Config {
     /// The data directory. Precedence: the flag, the settings file, the environment, the default.
     pub fn data_dir(&self, globals: &Globals) -> PathBuf {
         match &self.data_dir {
-            Some(own) if globals.data_dir.is_none() => own.clone(),
+            Some(configured) if globals.data_dir.is_none() => configured.clone(),
             _ => globals.data_dir(),
         }
+    }
+
+    pub fn cluster_config(&self) -> ClusterConfig {
+        let Cluster { listen, advertise } = self.cluster.clone();
+        ClusterConfig { name: self.name.clone(), listen, advertise }
     }
 
     fn parse(text: &str) -> Result<Self> {
@@ -241,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_documented_defaults_are_the_defaults() {
+    fn documented_defaults_match_built_in_defaults() {
         assert_eq!(Config::parse(DEFAULTS).unwrap(), Config::parse("").unwrap());
     }
 
@@ -259,13 +265,14 @@ mod tests {
     }
 
     #[test]
-    fn metrics_are_measured_at_least_once_for_each_point() {
-        for wrong in [0, 16] {
-            let error = Config::parse(&format!("[metrics]\ninterval = {wrong}")).unwrap_err();
+    fn metrics_interval_must_be_from_1_to_15_seconds() {
+        for invalid in [0, 16] {
+            let error = Config::parse(&format!("[metrics]\ninterval = {invalid}")).unwrap_err();
             assert!(error.to_string().contains("from 1 to 15"), "{error}");
         }
-        let every = Config::parse("[metrics]\ninterval = 15").unwrap().metrics.every();
-        assert_eq!(every, Duration::from_secs(15));
+        let sample_interval =
+            Config::parse("[metrics]\ninterval = 15").unwrap().metrics.sample_interval();
+        assert_eq!(sample_interval, Duration::from_secs(15));
     }
 
     #[test]
@@ -274,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_is_named() {
+    fn error_names_the_unknown_key() {
         let error = Config::parse("[api]\nlissen = \"127.0.0.1:1\"").unwrap_err();
         assert!(error.to_string().contains("lissen"), "{error}");
     }

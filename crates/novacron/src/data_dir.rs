@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use rustix::fs::{FlockOperation, flock};
 
-/// Number of lock attempts, `LOCK_PAUSE` apart, before the directory counts as in use.
-const LOCK_TRIES: u32 = 20;
-const LOCK_PAUSE: Duration = Duration::from_millis(20);
+/// Number of lock attempts, `LOCK_RETRY_DELAY` apart, before the directory counts as in use.
+const LOCK_ATTEMPTS: u32 = 20;
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A data directory that this process owns until it is dropped.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl DataDir {
             .mode(0o600)
             .open(&lock_path)
             .with_context(|| format!("cannot write in the data directory {}", path.display()))?;
-        if !taken(&lock, FlockOperation::NonBlockingLockExclusive) {
+        if !try_lock(&lock, FlockOperation::NonBlockingLockExclusive) {
             bail!(
                 "the data directory {} is in use by another novacron; stop it first, \
                  or pass another --data-dir",
@@ -52,19 +52,19 @@ impl DataDir {
 
 /// Tries to take the lock, retrying briefly. A killed daemon holds it until its last thread exits
 /// and, if it was starting a guest, until that child process has executed QEMU.
-fn taken(lock: &File, how: FlockOperation) -> bool {
-    (0..LOCK_TRIES).any(|attempt| {
+fn try_lock(lock: &File, operation: FlockOperation) -> bool {
+    (0..LOCK_ATTEMPTS).any(|attempt| {
         if attempt > 0 {
-            std::thread::sleep(LOCK_PAUSE);
+            std::thread::sleep(LOCK_RETRY_DELAY);
         }
-        flock(lock, how).is_ok()
+        flock(lock, operation).is_ok()
     })
 }
 
 /// Whether a daemon holds the directory.
 pub fn in_use(path: &Path) -> bool {
     let lock = File::open(path.join("lock"));
-    lock.is_ok_and(|lock| !taken(&lock, FlockOperation::NonBlockingLockShared))
+    lock.is_ok_and(|lock| !try_lock(&lock, FlockOperation::NonBlockingLockShared))
 }
 
 #[cfg(test)]

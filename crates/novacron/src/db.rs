@@ -5,24 +5,25 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use novacron_cli::{Globals, confirm, print};
+use novacron_cluster::clock;
 use novacron_history::{Database, Schema, oldest};
 use novacron_model::monitoring::chain::{Head, Verification};
 use novacron_model::monitoring::history::Stream;
 use serde_json::{Value, json};
 
 use crate::config::Config;
-use crate::{clock, data_dir, history};
+use crate::{data_dir, history};
 
 #[derive(Subcommand)]
 pub enum Command {
     /// Show the schema version and the applied migrations
-    Status(Which),
+    Status(Selection),
     /// Migrate the schema to this release's version; the server also does this at startup
-    Migrate(Which),
+    Migrate(Selection),
     /// Roll back the schema for an older release
     Revert {
         #[command(flatten)]
-        which: Which,
+        selection: Selection,
         /// Schema version to roll back to; 0 deletes the whole history
         #[arg(long, value_name = "VERSION")]
         to: i64,
@@ -33,7 +34,7 @@ pub enum Command {
     /// Verify that no history entry was removed, altered or reordered
     Verify {
         #[command(flatten)]
-        which: Which,
+        selection: Selection,
         /// Require this audit entry, as printed by `audit verify`, to be present and unchanged
         #[arg(long, value_name = "NUMBER:HASH")]
         head: Option<Head>,
@@ -42,7 +43,7 @@ pub enum Command {
 
 /// Selects the databases: by default the embedded one and the one in the settings.
 #[derive(Args)]
-pub struct Which {
+pub struct Selection {
     /// Server settings file (TOML)
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -52,16 +53,16 @@ pub struct Which {
 }
 
 pub async fn run(command: Command, globals: &Globals) -> Result<()> {
-    let all = match &command {
-        Command::Status(which) | Command::Verify { which, .. } => {
-            open(which, globals, false).await?
+    let databases = match &command {
+        Command::Status(selection) | Command::Verify { selection, .. } => {
+            open(selection, globals, false).await?
         }
-        Command::Migrate(which) | Command::Revert { which, .. } => {
-            open(which, globals, true).await?
+        Command::Migrate(selection) | Command::Revert { selection, .. } => {
+            open(selection, globals, true).await?
         }
     };
-    let (mut told, mut whole) = (Vec::new(), true);
-    for (name, database) in &all {
+    let (mut reports, mut intact) = (Vec::new(), true);
+    for (name, database) in &databases {
         let mut report = json!({ "database": name });
         match &command {
             Command::Status(_) => {}
@@ -69,75 +70,82 @@ pub async fn run(command: Command, globals: &Globals) -> Result<()> {
             Command::Revert { to, yes, .. } => {
                 let question = format!("All history in {name} will be deleted. Continue?");
                 confirm(&question, *yes || *to > 0)
-                    .map_err(|no| anyhow::anyhow!(no.to_string()))?;
+                    .map_err(|declined| anyhow::anyhow!(declined.to_string()))?;
                 database.migrate_down(*to).await?;
             }
-            Command::Verify { which, head } => {
-                let seen = verify(database, which, *head).await?;
-                whole &= seen.iter().all(|(_, seen)| seen.faults.is_empty());
+            Command::Verify { selection, head } => {
+                let verified = verify(database, selection, *head).await?;
+                intact &= verified.iter().all(|(_, verified)| verified.faults.is_empty());
                 report["streams"] =
-                    seen.into_iter().map(|(name, seen)| (name, json!(seen))).collect();
+                    verified.into_iter().map(|(name, verified)| (name, json!(verified))).collect();
             }
         }
         let schema = database.schema().await?;
         report["schema"] = json!({ "version": schema.version, "wanted": schema.wanted });
-        told.push((report, schema));
+        reports.push((report, schema));
     }
-    let value = told.iter().map(|(report, _)| report.clone()).collect();
-    let text = || told.iter().map(words).collect::<Vec<_>>().join("\n");
+    let value = reports.iter().map(|(report, _)| report.clone()).collect();
+    let text = || reports.iter().map(format_report).collect::<Vec<_>>().join("\n");
     print(globals.output, &value, text).map_err(|failure| anyhow::anyhow!(failure.message))?;
-    if !whole {
+    if !intact {
         bail!("history verification failed");
     }
     Ok(())
 }
 
-async fn open(which: &Which, globals: &Globals, alone: bool) -> Result<Vec<(String, Database)>> {
-    let config = Config::read(which.config.as_deref())?;
-    let mut all = Vec::new();
-    if which.url.is_none() {
+async fn open(
+    selection: &Selection,
+    globals: &Globals,
+    exclusive: bool,
+) -> Result<Vec<(String, Database)>> {
+    let config = Config::read(selection.config.as_deref())?;
+    let mut databases = Vec::new();
+    if selection.url.is_none() {
         let data = std::path::absolute(config.data_dir(globals))?;
-        if alone && data_dir::in_use(&data) {
+        if exclusive && data_dir::in_use(&data) {
             bail!("a novacron server is using {}; stop it first", data.display());
         }
-        let file = history::file(&data);
+        let file = history::database_path(&data);
         if !file.exists() {
             bail!("there is no history in {}", data.display());
         }
-        all.push((file.display().to_string(), Database::file(&file).await?));
+        databases.push((file.display().to_string(), Database::file(&file).await?));
     }
-    if let Some(url) = which.url.as_ref().or(config.history.url.as_ref()) {
-        all.push(("PostgreSQL".to_owned(), Database::url(url).await?));
+    if let Some(url) = selection.url.as_ref().or(config.history.url.as_ref()) {
+        databases.push(("PostgreSQL".to_owned(), Database::url(url).await?));
     }
-    Ok(all)
+    Ok(databases)
 }
 
 async fn verify(
     database: &Database,
-    which: &Which,
+    selection: &Selection,
     head: Option<Head>,
 ) -> Result<Vec<(String, Verification)>> {
-    let oldest = oldest(Config::read(which.config.as_deref())?.history.keep(), clock::now());
-    let mut all = Vec::new();
+    let oldest =
+        oldest(Config::read(selection.config.as_deref())?.history.retention(), clock::now());
+    let mut results = Vec::new();
     for stream in Stream::ALL {
         let expected = head.filter(|_| stream == Stream::Audit).into_iter().collect();
-        all.push((stream.name().to_owned(), database.verify(stream, expected, oldest).await?));
+        results.push((stream.name().to_owned(), database.verify(stream, expected, oldest).await?));
     }
-    Ok(all)
+    Ok(results)
 }
 
-fn words((report, schema): &(Value, Schema)) -> String {
+fn format_report((report, schema): &(Value, Schema)) -> String {
     let name = report["database"].as_str().unwrap_or_default();
     let mut lines = vec![format!("{name}: schema {} of {}", schema.version, schema.wanted)];
     for step in &schema.steps {
         let mark = if step.applied { "applied" } else { "not applied" };
         lines.push(format!("  {} {mark}", step.name));
     }
-    for (stream, seen) in report["streams"].as_object().into_iter().flatten() {
-        let Ok(seen) = serde_json::from_value::<Verification>(seen.clone()) else { continue };
-        lines.push(format!("  {stream}: {} entries", seen.entries));
-        lines.extend(seen.faults.iter().map(|fault| format!("    {fault}")));
-        lines.extend(seen.head.map(|head| format!("    {head}")));
+    for (stream, verified) in report["streams"].as_object().into_iter().flatten() {
+        let Ok(verified) = serde_json::from_value::<Verification>(verified.clone()) else {
+            continue;
+        };
+        lines.push(format!("  {stream}: {} entries", verified.entries));
+        lines.extend(verified.faults.iter().map(|fault| format!("    {fault}")));
+        lines.extend(verified.head.map(|head| format!("    {head}")));
     }
     lines.join("\n")
 }

@@ -37,7 +37,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
         data_dir,
     })
     .await;
-    if let Err(error) = show(globals.output, &findings) {
+    if let Err(error) = print_findings(globals.output, &findings) {
         eprintln!("novacron: {error}");
         return ExitCode::FAILURE;
     }
@@ -45,21 +45,21 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn show(format: Format, findings: &[Finding]) -> Result<(), Failure> {
+fn print_findings(format: Format, findings: &[Finding]) -> Result<(), Failure> {
     novacron_cli::print(format, &json!(findings), || {
-        findings.iter().map(line).collect::<Vec<_>>().join("\n")
+        findings.iter().map(format_finding).collect::<Vec<_>>().join("\n")
     })
 }
 
-fn line(finding: &Finding) -> String {
-    let (word, colour) = match finding.verdict {
+fn format_finding(finding: &Finding) -> String {
+    let (label, colour) = match finding.verdict {
         Verdict::Ok => ("ok", "32"),
         Verdict::Warn => ("warn", "33"),
         Verdict::Fail => ("FAIL", "31"),
     };
-    let word = format!("{word:<4}");
-    let word =
-        if stdout().is_terminal() { format!("\u{1b}[{colour}m{word}\u{1b}[0m") } else { word };
+    let label = format!("{label:<4}");
+    let label =
+        if stdout().is_terminal() { format!("\u{1b}[{colour}m{label}\u{1b}[0m") } else { label };
     let todo = finding.todo.as_ref().map(|todo| format!("\n{:20}{todo}", ""));
-    format!("{word}  {:<12}  {}{}", finding.what, finding.sentence, todo.unwrap_or_default())
+    format!("{label}  {:<12}  {}{}", finding.what, finding.sentence, todo.unwrap_or_default())
 }

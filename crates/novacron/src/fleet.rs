@@ -11,21 +11,20 @@ use clap::Args as ClapArgs;
 use futures::{StreamExt, TryStreamExt};
 use novacron_agent::cluster::lease::LeaseConfig;
 use novacron_agent::{Agent, AgentConfig, Timing};
+use novacron_cluster::{clock, join_as_worker};
 use novacron_model::{JoinString, Name};
 use novacron_sim::{Options, SimNode, SimWatchdog};
 use novacron_store::{RemoteStore, Store};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::MissedTickBehavior;
 
-use crate::{clock, cluster};
-
 /// Number of workers that join concurrently.
-const JOINING: usize = 8;
+const CONCURRENT_JOINS: usize = 8;
 /// Nothing connects to these workers, so all of them advertise the same unused port.
 const PORT: u16 = 1;
 /// Polling interval for state that sends no notifications. It is long so that idle workers use
 /// little CPU.
-const SELDOM: Duration = Duration::from_mins(10);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_mins(10);
 
 #[derive(ClapArgs)]
 pub struct Args {
@@ -43,30 +42,34 @@ pub struct Args {
 pub async fn run(args: &Args) -> Result<()> {
     let tokens = std::fs::read_to_string(&args.tokens).context("the tokens cannot be read")?;
     let tokens: Vec<JoinString> = tokens.lines().map(str::parse).collect::<Result<_, _>>()?;
-    let joining = tokens.iter().enumerate().map(|(place, token)| start(args, place, token));
-    let joining = futures::stream::iter(joining).buffer_unordered(JOINING);
+    let joining = tokens.iter().enumerate().map(|(index, token)| start_worker(args, index, token));
+    let joining = futures::stream::iter(joining).buffer_unordered(CONCURRENT_JOINS);
     let machines: Vec<SimNode> = joining.try_collect().await?;
     println!("{} workers", machines.len());
     // Each stdin line starts guest status changes at that rate per second; EOF stops the fleet.
-    let mut orders = BufReader::new(tokio::io::stdin()).lines();
-    while let Some(order) = orders.next_line().await? {
-        tokio::spawn(change(machines.clone(), order.parse()?));
+    let mut lines = BufReader::new(tokio::io::stdin()).lines();
+    while let Some(line) = lines.next_line().await? {
+        tokio::spawn(change_guest_status(machines.clone(), line.parse()?));
     }
     Ok(())
 }
 
-async fn start(args: &Args, place: usize, token: &JoinString) -> Result<SimNode> {
-    let name = Name::new(format!("w{}-{place}", args.number))?;
-    let place = u16::try_from(place)?.to_be_bytes();
-    let own = format!("{}:{PORT}", Ipv4Addr::new(127, args.number, place[0], place[1]));
+async fn start_worker(args: &Args, index: usize, token: &JoinString) -> Result<SimNode> {
+    let name = Name::new(format!("w{}-{index}", args.number))?;
+    let index = u16::try_from(index)?.to_be_bytes();
+    let address = format!("{}:{PORT}", Ipv4Addr::new(127, args.number, index[0], index[1]));
     let dir: &Path = &args.dir.join(name.as_str());
-    let uplink = Arc::new(cluster::join_as_worker(dir, name.clone(), own, token).await?);
+    let uplink = Arc::new(join_as_worker(dir, name.clone(), address, token).await?);
     let store = RemoteStore::new(uplink.clone());
-    let following = store.clone();
-    tokio::spawn(async move { following.run().await });
+    let syncing = store.clone();
+    tokio::spawn(async move { syncing.run().await });
     store.filled().await;
-    let timing =
-        Timing { observe: SELDOM, guest_agent: SELDOM, sample: SELDOM, ..Timing::default() };
+    let timing = Timing {
+        observe: IDLE_POLL_INTERVAL,
+        guest_agent: IDLE_POLL_INTERVAL,
+        sample: IDLE_POLL_INTERVAL,
+        ..Timing::default()
+    };
     let machine = SimNode::new(name, Options { timing, ..Options::default() });
     let keeper = Arc::new(SimWatchdog::new(machine.world.clone(), 1.0));
     let agent = AgentConfig {
@@ -80,12 +83,12 @@ async fn start(args: &Args, place: usize, token: &JoinString) -> Result<SimNode>
 }
 
 /// Makes the guests, in turn, report the current time in milliseconds as their host name.
-async fn change(machines: Vec<SimNode>, each_second: f64) {
+async fn change_guest_status(machines: Vec<SimNode>, per_second: f64) {
     let guests = machines.iter().flat_map(|machine| {
         machine.world.guests().into_iter().map(move |guest| (&machine.world, guest))
     });
     let guests: Vec<_> = guests.collect();
-    let mut ticks = tokio::time::interval(Duration::from_secs_f64(1.0 / each_second));
+    let mut ticks = tokio::time::interval(Duration::from_secs_f64(1.0 / per_second));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
     for (world, guest) in guests.iter().cycle() {
         ticks.tick().await;

@@ -1,4 +1,4 @@
-//! The API's way into the nodes of this process: each call goes to the agent that holds the object.
+//! Implements the API's `Gateway` for this process: each call goes to the responsible agent.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,8 +25,8 @@ use uuid::Uuid;
 
 use crate::log_ring::LogRing;
 
-/// How long an upload waits for its image to be given a node.
-const LOCATED_WITHIN: Duration = Duration::from_secs(10);
+/// How long an upload waits for its image to be assigned to a node.
+const LOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Agents of this process, by node.
 pub struct LocalGateway {
@@ -44,66 +44,68 @@ impl LocalGateway {
         catalogue: Catalogue,
         log: LogRing,
     ) -> Arc<Self> {
-        let live = merged(agents.iter().map(AgentHandle::live_changes).collect());
+        let live = merge_watches(agents.iter().map(AgentHandle::live_changes).collect());
         let agents = agents.iter().map(|agent| (agent.node().to_owned(), agent.clone())).collect();
         Arc::new(Self { agents, live, store, catalogue, log })
     }
 
-    fn of_vm(&self, vm: &Object<Vm>) -> Result<&AgentHandle> {
+    fn agent_for_vm(&self, vm: &Object<Vm>) -> Result<&AgentHandle> {
         let node = placed_on(vm).ok_or_else(|| {
             Error::conflict(format!("VM \"{}\" has no node yet", vm.meta.name))
-                .hint("novacron info says why")
+                .hint("novacron info shows the reason")
         })?;
         self.agent(node)
     }
 
-    async fn holder(&self, image: &Object<Image>) -> Result<(Object<Image>, Name)> {
-        let located = tokio::time::timeout(LOCATED_WITHIN, self.located(image)).await;
+    async fn image_location(&self, image: &Object<Image>) -> Result<(Object<Image>, Name)> {
+        let located = tokio::time::timeout(LOCATION_TIMEOUT, self.wait_for_location(image)).await;
         located.map_err(|_| {
-            Error::unavailable(format!("no node takes image \"{}\"", image.meta.name))
+            Error::unavailable(format!("no node is available for image \"{}\"", image.meta.name))
                 .hint("novacron node list shows which nodes are ready")
         })?
     }
 
-    /// The image once the planner has given it a node, which it does right after its creation.
-    async fn located(&self, image: &Object<Image>) -> Result<(Object<Image>, Name)> {
-        let gone = || Error::not_found(Image::KIND, &image.meta.name);
-        let at = self.store.snapshot();
+    /// Waits until the planner has assigned the image to a node, right after its creation.
+    async fn wait_for_location(&self, image: &Object<Image>) -> Result<(Object<Image>, Name)> {
+        let not_found = || Error::not_found(Image::KIND, &image.meta.name);
+        let state = self.store.snapshot();
         let project = image.meta.project.as_ref().map(ProjectName::as_str).unwrap_or_default();
-        let project = object::expect::<Project>(&at, None, project)?.meta.uid;
-        let family = key::object::<Image>(Some(project), &image.meta.name);
-        let mut watch = self.store.watch(Selection::Prefix(family.clone()), at.revision());
+        let project = object::expect::<Project>(&state, None, project)?.meta.uid;
+        let object_key = key::object::<Image>(Some(project), &image.meta.name);
+        let mut watch = self.store.watch(Selection::Prefix(object_key.clone()), state.revision());
         loop {
-            let found = object::by_key::<Image>(&self.store.snapshot(), &family)?;
-            let found = found.filter(|found| found.meta.uid == image.meta.uid).ok_or_else(gone)?;
+            let found = object::by_key::<Image>(&self.store.snapshot(), &object_key)?;
+            let found =
+                found.filter(|found| found.meta.uid == image.meta.uid).ok_or_else(not_found)?;
             if let Some(location) = found.status.location.clone() {
                 return Ok((found, location.node));
             }
             match watch.next().await {
                 None => return Err(Error::unavailable("the server is stopping")),
                 Some(Ok(_)) => {}
-                // Fallen behind: hear from now on, and look again first.
+                // The watch lagged: start a new one, then read the image again.
                 Some(Err(_)) => {
                     let now = self.store.snapshot().revision();
-                    watch = self.store.watch(Selection::Prefix(family.clone()), now);
+                    watch = self.store.watch(Selection::Prefix(object_key.clone()), now);
                 }
             }
         }
     }
 
     fn agent(&self, node: &str) -> Result<&AgentHandle> {
-        let away = || Error::unavailable(format!("node \"{node}\" cannot be reached from here"));
-        self.agents.get(node).ok_or_else(away)
+        let unreachable =
+            || Error::unavailable(format!("node \"{node}\" cannot be reached from here"));
+        self.agents.get(node).ok_or_else(unreachable)
     }
 }
 
-/// The node that a VM runs on, or is to run on.
+/// The node that a VM is placed on.
 fn placed_on(vm: &Object<Vm>) -> Option<&str> {
     Some(vm.status.placement.as_ref()?.node.as_ref()?.as_str())
 }
 
-/// One receiver that is raised when any of them is.
-fn merged(sources: Vec<watch::Receiver<u64>>) -> watch::Receiver<u64> {
+/// A receiver that changes whenever one of the sources does.
+fn merge_watches(sources: Vec<watch::Receiver<u64>>) -> watch::Receiver<u64> {
     let (sender, receiver) = watch::channel(0);
     let sender = Arc::new(sender);
     for mut source in sources {
@@ -120,11 +122,11 @@ fn merged(sources: Vec<watch::Receiver<u64>>) -> watch::Receiver<u64> {
 #[async_trait]
 impl Gateway for LocalGateway {
     async fn serial(&self, vm: &Object<Vm>, replay: u64) -> Result<Box<dyn Duplex>> {
-        Ok(Box::new(self.of_vm(vm)?.serial(vm, replay).await?))
+        Ok(Box::new(self.agent_for_vm(vm)?.serial(vm, replay).await?))
     }
 
     async fn screen(&self, vm: &Object<Vm>) -> Result<Box<dyn Duplex>> {
-        Ok(Box::new(self.of_vm(vm)?.screen(vm).await?))
+        Ok(Box::new(self.agent_for_vm(vm)?.screen(vm).await?))
     }
 
     async fn log(
@@ -134,7 +136,7 @@ impl Gateway for LocalGateway {
         tail: u64,
         follow: bool,
     ) -> Result<ByteStream> {
-        self.of_vm(vm)?.log(vm, source, tail, follow).await
+        self.agent_for_vm(vm)?.log(vm, source, tail, follow).await
     }
 
     async fn node_log(&self, node: &Object<Node>, tail: u64, follow: bool) -> Result<ByteStream> {
@@ -143,11 +145,11 @@ impl Gateway for LocalGateway {
     }
 
     async fn exec(&self, vm: &Object<Vm>, exec: ExecRequest) -> Result<ExecResult> {
-        self.of_vm(vm)?.exec(vm, exec).await
+        self.agent_for_vm(vm)?.exec(vm, exec).await
     }
 
     async fn file_mode(&self, vm: &Object<Vm>, path: &str) -> Result<Option<FileMode>> {
-        self.of_vm(vm)?.file_mode(vm, path).await
+        self.agent_for_vm(vm)?.file_mode(vm, path).await
     }
 
     async fn push(
@@ -157,31 +159,31 @@ impl Gateway for LocalGateway {
         mode: Option<FileMode>,
         content: ByteStream,
     ) -> Result<Option<FileMode>> {
-        self.of_vm(vm)?.push(vm, path, mode, content).await
+        self.agent_for_vm(vm)?.push(vm, path, mode, content).await
     }
 
     async fn pull(&self, vm: &Object<Vm>, path: &str) -> Result<ByteStream> {
-        self.of_vm(vm)?.pull(vm, path).await
+        self.agent_for_vm(vm)?.pull(vm, path).await
     }
 
     async fn export_volume(
         &self,
         volume: &Object<Volume>,
         snapshot: Option<&str>,
-        into: DiskFormat,
+        format: DiskFormat,
     ) -> Result<Content> {
         let node = volume.status.location.as_ref().ok_or_else(|| {
             let name = volume.name();
             Error::conflict(format!("volume \"{name}\" has no node yet"))
-                .hint(format!("`novacron volume show {name}` says why"))
+                .hint(format!("`novacron volume show {name}` shows the reason"))
         })?;
         let agent = self.agent(node.node.as_str())?;
-        let content = agent.export_volume(volume, snapshot, into).await?;
+        let content = agent.export_volume(volume, snapshot, format).await?;
         Ok(Content { size: content.size.0, bytes: content.bytes })
     }
 
     async fn export_vm(&self, vm: &Object<Vm>, snapshot: Option<&str>) -> Result<Content> {
-        let content = self.of_vm(vm)?.export_vm(vm, snapshot).await?;
+        let content = self.agent_for_vm(vm)?.export_vm(vm, snapshot).await?;
         Ok(Content { size: content.size.0, bytes: content.bytes })
     }
 
@@ -191,12 +193,12 @@ impl Gateway for LocalGateway {
         length: Option<u64>,
         content: ByteStream,
     ) -> Result<()> {
-        let (image, node) = self.holder(image).await?;
+        let (image, node) = self.image_location(image).await?;
         self.agent(node.as_str())?.upload(&image, length, content).await
     }
 
     async fn upload_file(&self, image: &Object<Image>, file: File) -> Result<()> {
-        let (image, node) = self.holder(image).await?;
+        let (image, node) = self.image_location(image).await?;
         self.agent(node.as_str())?.upload_file(&image, file).await
     }
 
@@ -207,12 +209,12 @@ impl Gateway for LocalGateway {
         total: u64,
         content: ByteStream,
     ) -> Result<Uploaded> {
-        let (image, node) = self.holder(image).await?;
+        let (image, node) = self.image_location(image).await?;
         self.agent(node.as_str())?.upload_part(&image, (offset, total), content).await
     }
 
     async fn uploaded(&self, image: &Object<Image>) -> Result<Uploaded> {
-        let (image, node) = self.holder(image).await?;
+        let (image, node) = self.image_location(image).await?;
         self.agent(node.as_str())?.uploaded(&image).await
     }
 
@@ -246,11 +248,11 @@ impl Gateway for LocalGateway {
     }
 
     fn live_on(&self, node: &Name, target: Uuid) -> Option<Live> {
-        let there = match self.agents.get(node.as_str()) {
+        let on_node = match self.agents.get(node.as_str()) {
             Some(agent) => agent.live(target),
             None => self.agents.values().next()?.live_on(node, target),
         };
-        there.or_else(|| self.live(target))
+        on_node.or_else(|| self.live(target))
     }
 
     fn live_changes(&self) -> watch::Receiver<u64> {

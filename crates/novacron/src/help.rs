@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use clap::{Command, CommandFactory};
 
-use crate::Program;
+use crate::Cli;
 
 /// Maximum width of a command's entry, in columns.
 const WIDTH: usize = 100;
@@ -54,7 +54,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
 
 /// The clap definition of the whole binary, with grouped help and examples.
 pub fn command() -> Command {
-    let root = add_examples(Program::command(), "");
+    let root = add_examples(Cli::command(), "");
     let template = template(&root);
     root.help_template(template)
 }

@@ -42,8 +42,8 @@ struct RingEntry {
 }
 
 impl RingEntry {
-    fn is_of(&self, node: &str) -> bool {
-        self.node.as_deref().is_none_or(|of| of == node)
+    fn is_visible_to(&self, node: &str) -> bool {
+        self.node.as_deref().is_none_or(|owner| owner == node)
     }
 }
 
@@ -60,8 +60,8 @@ impl LogRing {
         ring.written += 1;
         ring.lines.push_back(RingEntry { node, text });
         while ring.lines.len() > LINES || ring.bytes > BYTES {
-            let gone = ring.lines.pop_front().map_or(0, |line| line.text.len());
-            ring.bytes -= gone;
+            let evicted = ring.lines.pop_front().map_or(0, |line| line.text.len());
+            ring.bytes -= evicted;
         }
         drop(ring);
         self.changes.send_modify(|count| *count += 1);
@@ -81,19 +81,20 @@ impl LogRing {
             node: node.to_owned(),
             next,
         };
-        first.chain(futures::stream::unfold(reader, Reader::more)).boxed()
+        first.chain(futures::stream::unfold(reader, Reader::next_chunk)).boxed()
     }
 
     /// The node's newest lines that fit in `tail` bytes, and the number of the next line.
     fn newest(&self, node: &str, tail: u64) -> (Bytes, u64) {
         let ring = self.lock();
-        let mut room = tail;
+        let mut remaining = tail;
         let fits = |line: &&RingEntry| {
-            let left = room.checked_sub(line.text.len() as u64);
-            room = left.unwrap_or_default();
+            let left = remaining.checked_sub(line.text.len() as u64);
+            remaining = left.unwrap_or_default();
             left.is_some()
         };
-        let lines = ring.lines.iter().rev().filter(|line| line.is_of(node)).take_while(fits);
+        let lines =
+            ring.lines.iter().rev().filter(|line| line.is_visible_to(node)).take_while(fits);
         let newest: Vec<_> = lines.map(|line| line.text.as_str()).collect();
         (newest.into_iter().rev().collect::<String>().into(), ring.written)
     }
@@ -104,8 +105,9 @@ impl LogRing {
         let kept = ring.written - ring.lines.len() as u64;
         let gap = if from < kept { GAP } else { "" };
         let skipped = usize::try_from(from.saturating_sub(kept)).unwrap_or(usize::MAX);
-        let fresh = ring.lines.range(skipped.min(ring.lines.len())..);
-        let lines = fresh.filter(|line| line.is_of(node)).map(|line| line.text.as_str());
+        let new_lines = ring.lines.range(skipped.min(ring.lines.len())..);
+        let lines =
+            new_lines.filter(|line| line.is_visible_to(node)).map(|line| line.text.as_str());
         (std::iter::once(gap).chain(lines).collect::<String>().into(), ring.written)
     }
 
@@ -124,13 +126,13 @@ struct Reader {
 
 impl Reader {
     /// Waits for new lines of the node.
-    async fn more(mut self) -> Option<(novacron_model::Result<Bytes>, Self)> {
+    async fn next_chunk(mut self) -> Option<(novacron_model::Result<Bytes>, Self)> {
         loop {
             self.changes.borrow_and_update();
-            let (fresh, next) = self.ring.since(&self.node, self.next);
+            let (new_lines, next) = self.ring.since(&self.node, self.next);
             self.next = next;
-            if !fresh.is_empty() {
-                return Some((Ok(fresh), self));
+            if !new_lines.is_empty() {
+                return Some((Ok(new_lines), self));
             }
             self.changes.changed().await.ok()?;
         }
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_is_replayed_whole_line_by_whole_line() {
+    fn tail_returns_only_whole_lines() {
         let ring = LogRing::new();
         for text in ["one", "two", "three"] {
             write(&ring, "n1", text);
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_shows_its_own_lines_and_those_of_nobody() {
+    fn node_log_has_its_own_and_daemon_wide_lines() {
         let ring = LogRing::new();
         write(&ring, "n1", "one");
         ring.write(None, "ready");
@@ -208,16 +210,16 @@ mod tests {
         let mut log = ring.read("n1", 0, true);
         assert_eq!(next(&mut log), Some(String::new()));
         assert_eq!(next(&mut log), None);
-        write(&ring, "n2", "of another");
+        write(&ring, "n2", "other node");
         assert_eq!(next(&mut log), None);
         write(&ring, "n1", "in two\nlines");
-        ring.write(None, "of all");
-        assert_eq!(next(&mut log).unwrap(), "in two lines\nof all\n");
+        ring.write(None, "shared");
+        assert_eq!(next(&mut log).unwrap(), "in two lines\nshared\n");
         assert_eq!(next(&mut log), None);
     }
 
     #[test]
-    fn only_the_newest_are_kept_and_a_slow_reader_is_told() {
+    fn oldest_lines_are_evicted_and_a_slow_reader_sees_a_gap() {
         let ring = LogRing::new();
         let mut log = ring.read("n1", 0, true);
         for number in 0..=LINES {
@@ -226,13 +228,13 @@ mod tests {
         let kept = all(&ring, "n2");
         assert_eq!(kept.lines().count(), LINES);
         assert!(kept.starts_with("1\n"));
-        assert_eq!(next(&mut log), Some(String::new()), "nothing was asked for");
-        assert_eq!(next(&mut log).unwrap(), GAP, "whose lines were lost is not known");
+        assert_eq!(next(&mut log), Some(String::new()), "no tail was requested");
+        assert_eq!(next(&mut log).unwrap(), GAP, "a gap is reported even for lines of other nodes");
         assert_eq!(next(&mut log), None);
     }
 
     #[test]
-    fn long_lines_are_cut_and_bytes_are_bounded() {
+    fn long_lines_are_truncated_and_total_size_is_bounded() {
         let ring = LogRing::new();
         for _ in 0..2 * BYTES / LINE_BYTES {
             ring.write(None, &"ö".repeat(LINE_BYTES));
@@ -243,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_acts_on_the_readers_terminal() {
+    fn control_characters_are_escaped() {
         let ring = LogRing::new();
         ring.write(None, "a\x1b[2Jb\r\u{9b}c");
         assert_eq!(all(&ring, "n1"), "a\\u{1b}[2Jb\\r\\u{9b}c\n");

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use novacron_agent::NODE_SPAN;
+use novacron_cluster::clock;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id};
 use tracing::{Event, Subscriber};
@@ -14,7 +15,6 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, fmt};
 
-use crate::clock;
 use crate::config::{Log, LogFormat};
 use crate::log_ring::LogRing;
 
@@ -40,24 +40,25 @@ struct RingLayer {
 }
 
 /// The node that a span belongs to.
-struct OfNode(Arc<str>);
+struct SpanNode(Arc<str>);
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for RingLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, scope: Scope<'_, S>) {
         let metadata = attributes.metadata();
-        let ours = metadata.name() == NODE_SPAN && metadata.target().starts_with("novacron_agent");
-        let Some(span) = scope.span(id).filter(|_| ours) else { return };
+        let is_node_span =
+            metadata.name() == NODE_SPAN && metadata.target().starts_with("novacron_agent");
+        let Some(span) = scope.span(id).filter(|_| is_node_span) else { return };
         let mut name = NodeName::default();
         attributes.record(&mut name);
-        span.extensions_mut().insert(OfNode(name.0.into()));
+        span.extensions_mut().insert(SpanNode(name.0.into()));
     }
 
     fn on_event(&self, event: &Event<'_>, scope: Scope<'_, S>) {
         let mut spans = scope.event_scope(event).into_iter().flatten();
-        let node = spans.find_map(|span| Some(span.extensions().get::<OfNode>()?.0.clone()));
-        let mut words = FieldVisitor::default();
-        event.record(&mut words);
-        let FieldVisitor { message, fields } = words;
+        let node = spans.find_map(|span| Some(span.extensions().get::<SpanNode>()?.0.clone()));
+        let mut visitor = FieldVisitor::default();
+        event.record(&mut visitor);
+        let FieldVisitor { message, fields } = visitor;
         let level = event.metadata().level();
         self.ring.write(node, &format!("{} {level:>5} {message}{fields}", clock::now()));
     }
@@ -113,32 +114,32 @@ mod tests {
         String::from_utf8(chunk.unwrap().to_vec()).unwrap()
     }
 
-    fn keeper(filter: &str) -> (LogRing, impl Subscriber + Send + Sync + 'static) {
+    fn ring_subscriber(filter: &str) -> (LogRing, impl Subscriber + Send + Sync + 'static) {
         let ring = LogRing::new();
-        let keeper = RingLayer { ring: ring.clone() };
-        (ring, tracing_subscriber::registry().with(EnvFilter::new(filter)).with(keeper))
+        let layer = RingLayer { ring: ring.clone() };
+        (ring, tracing_subscriber::registry().with(EnvFilter::new(filter)).with(layer))
     }
 
     #[test]
-    fn lines_say_when_how_bad_what_and_with_which_fields() {
-        let (ring, subscriber) = keeper("info");
+    fn line_has_time_level_message_and_fields() {
+        let (ring, subscriber) = ring_subscriber("info");
         with_default(subscriber, || {
-            tracing::warn!(vm = %"web", attempt = 2, reason = "no room", "not done");
-            tracing::debug!("left out as by the filter");
+            tracing::warn!(vm = %"web", attempt = 2, reason = "disk full", "start failed");
+            tracing::debug!("filtered out");
         });
         let log = text(&ring, "n1");
         let (time, rest) = log.split_once(' ').unwrap();
         assert!(time.parse::<novacron_model::Time>().is_ok(), "{log}");
-        assert_eq!(rest, " WARN not done vm=web attempt=2 reason=\"no room\"\n");
+        assert_eq!(rest, " WARN start failed vm=web attempt=2 reason=\"disk full\"\n");
     }
 
     /// Two agents in one process, as with `--sim 2`.
     #[test]
-    fn what_an_agent_logs_is_its_nodes() {
-        let (ring, subscriber) = keeper("info");
+    fn agent_lines_appear_only_in_the_log_of_its_node() {
+        let (ring, subscriber) = ring_subscriber("info");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         with_default(subscriber, || {
-            tracing::info!("of no node");
+            tracing::info!("daemon-wide line");
             runtime.block_on(async {
                 let store: Arc<dyn Store> = Arc::new(MemStore::new());
                 let nodes = novacron_sim::start(2, store, Options::default()).await.unwrap();
@@ -147,7 +148,7 @@ mod tests {
         });
         for node in ["n1", "n2"] {
             let log = text(&ring, node);
-            assert!(log.contains("of no node"), "{log}");
+            assert!(log.contains("daemon-wide line"), "{log}");
             assert_eq!(log.matches("the agent has started").count(), 1, "{node}: {log}");
         }
     }

@@ -1,12 +1,10 @@
 //! NovaCron: control plane, node agent, command line and web console in one binary.
 //!
-//! This crate only connects the others. `server` opens the data directory and the store, then starts the control
-//! loop, the agents and the API; most other commands are clients of a running server.
+//! This crate is configuration and wiring. `server` opens the data directory and the store, then
+//! starts the services, the agents and the API; most other commands are clients of a server.
 
 mod allocator;
 mod cidata;
-mod clock;
-mod cluster;
 mod config;
 mod data_dir;
 mod db;
@@ -15,13 +13,12 @@ mod fleet;
 mod gateway;
 mod help;
 mod history;
-mod identity;
-mod key_file;
 mod log_ring;
 mod logging;
 mod nodes;
 mod notify;
 mod server;
+mod services;
 mod state;
 mod watchdog;
 
@@ -39,7 +36,7 @@ static CONSOLE: novacron_api::ConsoleFiles = include!(concat!(env!("OUT_DIR"), "
 
 #[derive(Parser)]
 #[command(name = "novacron", version, about = novacron_cli::ABOUT, disable_help_subcommand = true)]
-struct Program {
+struct Cli {
     #[command(flatten)]
     globals: Globals,
     #[command(subcommand)]
@@ -97,11 +94,11 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let matches = help::command().get_matches();
-    let program = Program::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // The token has been read. Child processes, which handle tenants' data, must not inherit it.
     // SAFETY: no other thread has been started yet.
     unsafe { std::env::remove_var("NOVACRON_JOIN_TOKEN") };
-    if let Command::Keeper(args) = &program.command {
+    if let Command::Keeper(args) = &cli.command {
         return watchdog::run(args);
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -111,26 +108,26 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let done = match program.command {
+    let result = match cli.command {
         Command::Client(command) => match *command {
             novacron_cli::Command::State(StateCommand::Restore(args))
             | novacron_cli::Command::Cluster(ClusterCommand::Restore(args)) => {
-                state::restore::run(&args, &program.globals)
+                state::restore::run(&args, &cli.globals)
             }
             novacron_cli::Command::Cluster(ClusterCommand::Recover(args)) => {
-                state::recover::run(&args, &program.globals)
+                state::recover::run(&args, &cli.globals)
             }
             command => {
-                let run = novacron_cli::run(command, program.globals, help::command());
+                let run = novacron_cli::run(command, cli.globals, help::command());
                 return runtime.block_on(run);
             }
         },
-        Command::Server(args) => runtime.block_on(server::run(&args, &program.globals)),
-        Command::Db(command) => runtime.block_on(db::run(command, &program.globals)),
+        Command::Server(args) => runtime.block_on(server::run(&args, &cli.globals)),
+        Command::Db(command) => runtime.block_on(db::run(command, &cli.globals)),
         Command::Fleet(args) => runtime.block_on(fleet::run(&args)),
         // Handled above, before the runtime was started.
         Command::Keeper(_) => Ok(()),
-        Command::Doctor(args) => return runtime.block_on(doctor::run(&args, &program.globals)),
+        Command::Doctor(args) => return runtime.block_on(doctor::run(&args, &cli.globals)),
         Command::Reference { openapi: true } => {
             println!("{}", novacron_api::openapi());
             Ok(())
@@ -141,10 +138,10 @@ fn main() -> ExitCode {
         }
         Command::ManPages { directory } => write_man_pages(&directory),
         Command::Config(ConfigCommand::Show { defaults, config }) => {
-            show(defaults, config.as_deref(), program.globals.output)
+            show_config(defaults, config.as_deref(), cli.globals.output)
         }
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("novacron: {error:#}");
@@ -159,7 +156,7 @@ fn write_man_pages(directory: &Path) -> anyhow::Result<()> {
     Ok(clap_mangen::generate_to(help::command(), directory)?)
 }
 
-fn show(defaults: bool, file: Option<&Path>, format: Format) -> anyhow::Result<()> {
+fn show_config(defaults: bool, file: Option<&Path>, format: Format) -> anyhow::Result<()> {
     if defaults {
         print!("{}", config::DEFAULTS);
         return Ok(());

@@ -5,36 +5,28 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use novacron_agent::cluster::lease::{LeaseClient, LeaseConfig};
 use novacron_agent::storage::pool::HostPools;
-use novacron_agent::{Agent, AgentConfig, AgentHandle, HostFacts, PeerClient, Secrets, Timing};
+use novacron_agent::{Agent, AgentConfig, AgentHandle, HostFacts, Timing};
+use novacron_cluster::{AgentDeps, clock};
 use novacron_driver_qemu::{QemuConfig, QemuHypervisor};
 use novacron_host::hardware::Hardware;
 use novacron_host::metrics::HostLoad;
 use novacron_host::watchdog::ProcessWatchdog;
-use novacron_model::cluster::node::NodeSpec;
-use novacron_model::{Keyring, Name};
+use novacron_model::Keyring;
 use novacron_sim::Options as SimOptions;
 use novacron_storage::QemuImg;
 use novacron_storage::image::Limits;
-use novacron_store::{CommitError, Store};
+use novacron_store::Store;
 
 use crate::cidata::CidataDisks;
 use crate::config::Config;
 use crate::data_dir::DataDir;
-use crate::{clock, identity, watchdog};
-
-/// The cluster services that an agent depends on. Replicas and workers implement them differently.
-pub struct AgentDeps {
-    pub node: Name,
-    pub neighbours: Arc<dyn PeerClient>,
-    pub lessor: Arc<dyn LeaseClient>,
-    pub secrets: Arc<dyn Secrets>,
-}
+use crate::watchdog;
 
 /// Starts the agent for this host, with QEMU.
-pub async fn real(
+pub async fn start_agent(
     config: &Config,
     data: &DataDir,
-    surroundings: AgentDeps,
+    deps: AgentDeps,
     store: &Arc<dyn Store>,
 ) -> Result<AgentHandle> {
     let qemu = QemuConfig {
@@ -45,9 +37,9 @@ pub async fn real(
     };
     let hypervisor =
         QemuHypervisor::new(qemu).await.context("`novacron doctor` says what to install")?;
-    let mut host = facts(Hardware::probe());
+    let mut host = host_facts(Hardware::probe());
     host.remarks.extend(hypervisor.remarks());
-    let AgentDeps { node, neighbours, lessor, secrets } = surroundings;
+    let AgentDeps { node, neighbours, lessor, secrets } = deps;
     let limits = Limits { virtual_size: config.images.max_virtual_size, ..Limits::default() };
     let pools = HostPools::new(data.path(), QemuImg::new("qemu-img"), limits)
         .with_catalogue(config.images.catalogue());
@@ -61,47 +53,30 @@ pub async fn real(
         clock: Arc::new(clock::HostClocks),
         host,
         load: Arc::new(HostLoad),
-        leasing: Some(leasing(config, data, lessor)?),
+        leasing: Some(lease_config(config, data, lessor)?),
         timing: timing(config),
     };
     Ok(Agent::start(agent, store.clone()))
 }
 
 /// Sets up lease renewal and the fencing watchdog.
-fn leasing(config: &Config, data: &DataDir, lessor: Arc<dyn LeaseClient>) -> Result<LeaseConfig> {
+fn lease_config(
+    config: &Config,
+    data: &DataDir,
+    lessor: Arc<dyn LeaseClient>,
+) -> Result<LeaseConfig> {
     let (dir, reset) = (data.path().join("keeper"), config.ha.reset);
-    let place = dir.clone();
-    let keeper = ProcessWatchdog::open(&dir, move |number| watchdog::start(&place, number, reset))?;
+    let watchdog_dir = dir.clone();
+    let keeper =
+        ProcessWatchdog::open(&dir, move |number| watchdog::start(&watchdog_dir, number, reset))?;
     Ok(LeaseConfig { lessor, keeper: Arc::new(keeper) })
 }
 
 fn timing(config: &Config) -> Timing {
-    Timing { sample: config.metrics.every(), ..Timing::default() }
+    Timing { sample: config.metrics.sample_interval(), ..Timing::default() }
 }
 
-/// Creates the node's `Node` object if it does not exist.
-pub async fn register(store: &dyn Store, node: &Name) -> Result<()> {
-    loop {
-        let (at, uid) = (store.snapshot(), identity::fresh_uid());
-        let txn = novacron_control::cluster::node::register(
-            &at,
-            clock::now(),
-            uid,
-            node,
-            NodeSpec::default(),
-        )?;
-        if txn.is_empty() {
-            return Ok(());
-        }
-        match store.commit(txn).await {
-            Ok(_) => return Ok(()),
-            Err(CommitError::Precondition { .. }) => {}
-            Err(error) => return Err(error).context("the node cannot be registered"),
-        }
-    }
-}
-
-fn facts(hardware: Hardware) -> HostFacts {
+fn host_facts(hardware: Hardware) -> HostFacts {
     let mut remarks = Vec::new();
     if !rustix::process::geteuid().is_root() {
         remarks.push("runs without root: guests share this user's privileges".to_owned());
@@ -119,7 +94,7 @@ fn facts(hardware: Hardware) -> HostFacts {
 }
 
 /// Starts simulated in-memory nodes `n1` to `nN`, which run the same agent as real nodes.
-pub async fn simulated(
+pub async fn start_simulated(
     count: usize,
     config: &Config,
     keys: Keyring,

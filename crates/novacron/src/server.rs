@@ -1,37 +1,42 @@
-//! `novacron server`: opens the on-disk state, starts the services, and stops them in reverse
-//! order.
+//! `novacron server`: the start-up and shutdown sequence, which is the same for every role.
+//!
+//! ```text
+//!  start:  data directory ─▶ store ─▶ sync with the cluster ─▶ agents ─▶ API
+//!  stop:   API ─▶ agents ─▶ services, in reverse order ─▶ cluster port ─▶ store
+//! ```
+//!
+//! Services start between these steps; [`crate::services`] lists them.
 
-mod worker;
+mod api;
+mod process;
+mod role;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Result, bail};
 use clap::Args as ClapArgs;
 use novacron_agent::AgentHandle;
-use novacron_api::{ApiConfig, History, Keys, Readiness, ServerHandle, TlsFiles};
 use novacron_cli::Globals;
-use novacron_leader::lead;
-use novacron_model::{Bytes, JoinString, Name};
-use novacron_raft::RaftStore;
-use novacron_store::{CommitError, Store};
+use novacron_cluster::service::Supervisor;
+use novacron_cluster::{clock, register_node};
+use novacron_history::HistorySync;
+use novacron_model::{JoinString, Name};
+use novacron_raft::BackupDir;
 use rustix::fs::Mode;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
-use tokio::signal::unix::{SignalKind, signal};
+use rustix::process::umask;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::info;
 
-use crate::cluster::{self, Member, Membership};
 use crate::config::Config;
 use crate::data_dir::DataDir;
-use crate::gateway::LocalGateway;
 use crate::log_ring::LogRing;
-use crate::{allocator, clock, history, identity, logging, nodes, notify, state};
+use crate::services::{self, Stage};
+use crate::state::BackupSource;
+use crate::{allocator, history, logging, nodes, notify, state};
 
-/// Delay between attempts to reach a leader.
-const LEADER_PAUSE: Duration = Duration::from_millis(200);
+pub use role::Role;
 
 #[derive(ClapArgs)]
 pub struct Args {
@@ -60,80 +65,151 @@ pub struct Args {
     sim: Option<usize>,
 }
 
+/// The running daemon, from which services take what they need.
+pub struct Node {
+    pub config: Config,
+    pub data: DataDir,
+    pub role: Role,
+    /// Cancelled when shutdown begins. Cancelling it shuts the daemon down.
+    pub shutdown: CancellationToken,
+    /// Empty before [`Stage::AgentsStarted`], and on a witness.
+    pub agents: Vec<AgentHandle>,
+    /// Set on a replica from [`Stage::Synced`] on, unless the history database is unusable.
+    pub history: Option<Arc<HistorySync>>,
+    /// The directory for daily state backups; set on a replica from [`Stage::Synced`] on.
+    pub backup_dir: Option<BackupDir>,
+    simulated_hosts: Option<usize>,
+    log: LogRing,
+}
+
+/// Why the daemon stopped serving.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Exit {
+    Shutdown,
+    /// The worker was promoted and must restart as a replica.
+    Promoted,
+}
+
 pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
-    let config = settings(args)?;
-    let log = logging::start(&config.log)?;
-    raise_file_limit();
-    // Keep new files private: other users, including the guests' users, must not read them.
-    umask(Mode::RWXG | Mode::RWXO);
-    tokio::spawn(allocator::keep_trimmed());
-    let end = ending()?;
-    let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;
-    state::restore::finish(data.path())?;
-    let membership = membership(args, &config, &data).await?;
-    if membership.worker {
-        return Box::pin(worker::serve(args, &config, &data, &membership, log, &end)).await;
+    let mut node = Box::pin(Node::open(args, globals)).await?;
+    let mut supervisor = Supervisor::new(node.shutdown.clone());
+    let served = Box::pin(node.serve(args, &mut supervisor)).await;
+    node.stop_agents().await;
+    if !matches!(served, Ok(Exit::Promoted)) {
+        node.shutdown.cancel();
     }
-    let member = || Member::new(&config, &data, membership);
-    let (store, member) = state::open_store(&config, &data, member).await?;
-    member.serve_from(store.clone());
-    tokio::spawn(end_with_store(store.clone(), end.clone()));
-    let served = serve(args, &config, &data, &member, store.clone(), log, &end).await;
-    let failed = store.health().failed;
-    member.close();
-    store.shutdown().await;
-    match failed {
-        Some(why) => Err(anyhow!("{why}; stopping because this node's state may be stale")),
-        None => served,
+    let stopped = supervisor.stop().await;
+    // A store failure is reported first, because it causes the other errors.
+    node.role.close().await?;
+    stopped?;
+    // A signal that arrives while a promoted worker stops takes precedence over the restart.
+    if served? == Exit::Promoted && !node.shutdown.is_cancelled() {
+        return Err(process::reexec());
     }
+    Ok(())
 }
 
-/// Stops the server when the store fails. Otherwise the node would keep serving stale state.
-async fn end_with_store(store: Arc<RaftStore>, end: CancellationToken) {
-    end.run_until_cancelled(store.failed()).await;
-    end.cancel();
-}
-
-/// Determines this node's membership, joining a cluster first if `--join` was given.
-async fn membership(args: &Args, config: &Config, data: &DataDir) -> Result<Membership> {
-    cluster::finish(data)?;
-    if let Some(invitation) = &args.join {
-        cluster::join(config, data, invitation).await?;
+impl Node {
+    /// Sets up the process, and opens the data directory and the store.
+    async fn open(args: &Args, globals: &Globals) -> Result<Self> {
+        let config = settings(args)?;
+        let log = logging::start(&config.log)?;
+        process::raise_file_limit();
+        // Keep new files private: other users, including the guests' users, must not read them.
+        umask(Mode::RWXG | Mode::RWXO);
+        tokio::spawn(allocator::trim_periodically());
+        let shutdown = process::shutdown_on_signal()?;
+        let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;
+        state::restore::finish(data.path())?;
+        let role = Role::open(args, &config, &data).await?;
+        Ok(Self {
+            config,
+            data,
+            role,
+            shutdown,
+            agents: Vec::new(),
+            history: None,
+            backup_dir: None,
+            simulated_hosts: args.sim,
+            log,
+        })
     }
-    Membership::of(config, data.path())
-}
 
-/// Opens the cluster port if there are other members, waits until the replica has caught up, and
-/// registers this member.
-async fn enter(data: &DataDir, member: &Arc<Member>, store: &RaftStore, asked: bool) -> Result<()> {
-    let listens = asked || member.has_others()?;
-    // Old members of a restored state may still connect, with their own cluster's higher terms.
-    if listens && !Membership::is_marked_restored(data.path()) {
-        member.listen().await?;
+    /// Starts the services and agents, and serves the API until shutdown or promotion. The caller
+    /// stops the services and agents, also after an error.
+    async fn serve(&mut self, args: &Args, supervisor: &mut Supervisor) -> Result<Exit> {
+        services::start(Stage::StoreOpen, self, supervisor)?;
+        self.open_replica_files().await?;
+        let sync = self.role.sync(self.data.path(), args.cluster_listen.is_some());
+        let Some(synced) = self.shutdown.run_until_cancelled(sync).await else {
+            return Ok(Exit::Shutdown);
+        };
+        synced?;
+        services::start(Stage::Synced, self, supervisor)?;
+        self.agents = self.start_agents().await?;
+        services::start(Stage::AgentsStarted, self, supervisor)?;
+        let server = api::start(self).await?;
+        api::announce(&server);
+        notify::ready();
+        let promotion = self.role.run_until_promoted();
+        let exit = if self.shutdown.run_until_cancelled(promotion).await.is_some() {
+            info!("restarting as a replica; guests keep running");
+            Exit::Promoted
+        } else {
+            notify::stopping();
+            info!("stopping; guests keep running");
+            Exit::Shutdown
+        };
+        server.shutdown().await;
+        Ok(exit)
     }
-    let mut waited = false;
-    while !store.catch_up().await {
-        if !waited {
-            warn!("waiting for a leader: quorum needs a majority of the voters to be connected");
+
+    /// Runs before the node syncs with its cluster, so that a bad setting or a history schema from
+    /// a newer release stops it early.
+    async fn open_replica_files(&mut self) -> Result<()> {
+        let Role::Replica { store, .. } = &self.role else { return Ok(()) };
+        self.backup_dir = Some(state::daily_backups(&self.config, self.data.path())?);
+        let retention = self.config.history.retention();
+        let database = history::open(self.data.path()).await?;
+        self.history = database
+            .map(|database| HistorySync::new(database, store.clone(), clock::now, retention));
+        Ok(())
+    }
+
+    async fn start_agents(&self) -> Result<Vec<AgentHandle>> {
+        let store = self.role.store();
+        // A worker cannot create its `Node` object; the replica that it connects to does that.
+        if let Role::Replica { member, .. } = &self.role {
+            if let Some(count) = self.simulated_hosts {
+                return nodes::start_simulated(count, &self.config, member.keyring(), &store).await;
+            }
+            if member.is_witness()? {
+                return Ok(Vec::new());
+            }
+            register_node(&*store, &member.name).await?;
         }
-        waited = true;
-        tokio::time::sleep(LEADER_PAUSE).await;
+        let deps = self.role.agent_deps();
+        let agent = nodes::start_agent(&self.config, &self.data, deps, &store).await?;
+        self.role.peer_services().serve_agent(agent.clone());
+        Ok(vec![agent])
     }
-    bootstrap(store).await?;
-    member.start_over(data.path()).await?;
-    if listens {
-        member.listen().await?;
-    }
-    // A node that has just joined is a member before its replica shows that.
-    Ok(member.register().await?)
-}
 
-/// Raises the open file limit to the hard limit. Shells and systemd default to 1024, which a few
-/// hundred guests and browsers exhaust.
-fn raise_file_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        warn!(%error, "failed to raise the open file limit");
+    async fn stop_agents(&self) {
+        let store_failed = self.role.store_failure().is_some();
+        for agent in &self.agents {
+            // After a store failure, skip the graceful stop, which makes peers wait for this node.
+            if store_failed { agent.kill().await } else { agent.shutdown().await }
+        }
+    }
+
+    pub fn backup_source(&self) -> BackupSource {
+        let (store, data) = (self.role.store(), self.data.path().to_owned());
+        BackupSource { store, data, node: self.first_agent_name() }
+    }
+
+    /// The node name that this server reports as its own; empty on a witness.
+    fn first_agent_name(&self) -> String {
+        self.agents.first().map(|agent| agent.node().to_owned()).unwrap_or_default()
     }
 }
 
@@ -152,184 +228,4 @@ fn settings(args: &Args) -> Result<Config> {
         bail!("--sim needs at least one host");
     }
     Ok(config)
-}
-
-async fn serve(
-    args: &Args,
-    config: &Config,
-    data: &DataDir,
-    member: &Arc<Member>,
-    store: Arc<RaftStore>,
-    log: LogRing,
-    end: &CancellationToken,
-) -> Result<()> {
-    let copies = state::daily_backups(config, data.path())?;
-    let past = history::open(data.path()).await?;
-    let entered = enter(data, member, &store, args.cluster_listen.is_some());
-    match end.run_until_cancelled(entered).await {
-        None => return Ok(()),
-        Some(entered) => entered?,
-    }
-    // Only after `enter`: until then, a restored state still lists its old cluster's members.
-    let leading = tokio::spawn(lead(member.leases.clone(), store.clone(), end.clone()));
-    let own = member.name.to_string();
-    tokio::spawn(cluster::stop_when_removed(store.clone(), own, end.clone()));
-    let shared: Arc<dyn Store> = store.clone();
-    let agents = match args.sim {
-        Some(count) => nodes::simulated(count, config, member.ring().clone(), &shared).await?,
-        None if member.is_witness()? => Vec::new(),
-        None => {
-            nodes::register(&*shared, &member.name).await?;
-            let agent = nodes::real(config, data, member.agent_deps(), &shared).await?;
-            member.serve_agent(agent.clone());
-            vec![agent]
-        }
-    };
-    let source = source(data, &shared, &agents);
-    let copies = tokio::spawn(source.keep(copies, end.clone()));
-    let gateway = LocalGateway::new(&agents, shared, config.images.catalogue(), log);
-    let past = history::keep(&config.history, member, past, &store);
-    let served = answer(args, config, data, &store, member, (&agents, gateway, past), end).await;
-    let fails = store.health().failed.is_some();
-    for agent in &agents {
-        // After a store failure, skip the graceful stop, which makes peers wait for this node.
-        if fails { agent.kill().await } else { agent.shutdown().await }
-    }
-    end.cancel();
-    copies.await?;
-    leading.await??;
-    served
-}
-
-/// The source for state backups.
-fn source(data: &DataDir, store: &Arc<dyn Store>, agents: &[AgentHandle]) -> state::BackupSource {
-    let (store, data) = (store.clone(), data.path().to_owned());
-    state::BackupSource { store, data, node: answering(agents) }
-}
-
-/// The name of the node on whose behalf this server responds.
-fn answering(agents: &[AgentHandle]) -> String {
-    agents.first().map(|agent| agent.node().to_owned()).unwrap_or_default()
-}
-
-/// Serves the API until shutdown is requested.
-async fn answer(
-    args: &Args,
-    config: &Config,
-    data: &DataDir,
-    store: &Arc<RaftStore>,
-    member: &Arc<Member>,
-    known: (&[AgentHandle], Arc<LocalGateway>, Arc<dyn History>),
-    end: &CancellationToken,
-) -> Result<()> {
-    let api = serve_api(args, config, data, store, member, known).await?;
-    announce(&api);
-    notify::ready();
-    end.cancelled().await;
-    notify::stopping();
-    info!("stopping; guests keep running");
-    api.shutdown().await;
-    Ok(())
-}
-
-/// Creates the default project, pool and network.
-async fn bootstrap(store: &dyn Store) -> Result<()> {
-    loop {
-        let mut fresh = identity::fresh_uid;
-        let txn = novacron_control::bootstrap(&store.snapshot(), clock::now(), &mut fresh)?;
-        if txn.is_empty() {
-            return Ok(());
-        }
-        match store.commit(txn).await {
-            Ok(_) => return Ok(()),
-            Err(CommitError::Precondition { .. }) => {}
-            Err(error) => return Err(error).context("cannot create the default objects"),
-        }
-    }
-}
-
-async fn serve_api(
-    args: &Args,
-    config: &Config,
-    data: &DataDir,
-    store: &Arc<RaftStore>,
-    member: &Arc<Member>,
-    (agents, gateway, past): (&[AgentHandle], Arc<LocalGateway>, Arc<dyn History>),
-) -> Result<ServerHandle> {
-    let health = store.clone();
-    let readiness = Readiness::default();
-    let shared: Arc<dyn Store> = store.clone();
-    let source = source(data, &shared, agents);
-    let here = agents.iter().map(|agent| agent.node().to_owned()).collect();
-    let api = ApiConfig {
-        simulated: args.sim.is_some(),
-        store_space: Arc::new(move || {
-            let health = health.health();
-            (Bytes(health.free_bytes), health.full)
-        }),
-        backup: Arc::new(move || source.stream()),
-        cluster: Arc::new(cluster::ApiDoor { member: member.clone() }),
-        nodes: Arc::new(cluster::NodeRouter { around: member.around.clone(), here }),
-        history: Some(past),
-        readiness: readiness.clone(),
-        ..api_config(config, data, answering(agents), Some(member.clone()))
-    };
-    let server = novacron_api::serve(api, shared, gateway)
-        .await
-        .with_context(|| format!("cannot serve on {}", config.api.listen))?;
-    member.serve_api(server.for_members());
-    readiness.set(true);
-    Ok(server)
-}
-
-/// Builds the API configuration from the settings.
-fn api_config(
-    config: &Config,
-    data: &DataDir,
-    node: String,
-    keys: Option<Arc<dyn Keys>>,
-) -> ApiConfig {
-    let tls = config.tls.cert.clone().zip(config.tls.key.clone());
-    ApiConfig {
-        listen: vec![config.api.listen],
-        hosts: config.api.hosts.clone(),
-        public_url: config.api.public_url.clone(),
-        group: config.api.group.clone(),
-        tls: tls.map(|(cert, key)| TlsFiles { cert, key }),
-        rates: config.rates,
-        console: crate::CONSOLE,
-        metrics_vms: config.metrics.metrics_vms,
-        ..ApiConfig::new(data.path(), node, keys)
-    }
-}
-
-/// Prints the server's address, for users and for scripts that read the log.
-fn announce(api: &ServerHandle) {
-    info!(url = %api.base_url, socket = %api.socket.display(), "ready");
-    println!("NovaCron is at {}", api.base_url);
-    if let Some(fingerprint) = &api.fingerprint {
-        println!("CA fingerprint (SHA-256): {fingerprint}");
-    }
-    for address in api.addresses.iter().filter(|address| address.ip().is_loopback()) {
-        let port = address.port();
-        println!("From another machine:     ssh -L {port}:{address} HOST");
-    }
-    println!("A sign-in link:           novacron web");
-}
-
-/// Cancelled by SIGTERM or SIGINT.
-fn ending() -> Result<CancellationToken> {
-    let end = CancellationToken::new();
-    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
-        let mut arrivals = signal(kind)?;
-        let end = end.clone();
-        tokio::spawn(async move {
-            arrivals.recv().await;
-            end.cancel();
-            // A second signal exits immediately. Committed data is already durable.
-            arrivals.recv().await;
-            std::process::exit(130);
-        });
-    }
-    Ok(end)
 }

@@ -17,6 +17,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::gateway::ByteStream;
+use novacron_cluster::{Member, clock, identity};
 use novacron_model::{Error, Event, Level, Node};
 use novacron_raft::{BackupDir, OpenError, RaftStore, backup, upgrade};
 use novacron_store::{Snapshot, Store, Txn, events, object};
@@ -24,11 +25,8 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::clock;
-use crate::cluster::Member;
 use crate::config::Config;
 use crate::data_dir::DataDir;
-use crate::identity;
 
 /// The files of the data directory that are backed up with the store. No other file is backed up,
 /// and a backup that contains another is rejected.
@@ -38,11 +36,11 @@ const POLL_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The daemon's automatic daily backups.
 pub fn daily_backups(config: &Config, data: &Path) -> Result<BackupDir> {
-    Ok(BackupDir::new(folder(config, data)?, config.backup.keep))
+    Ok(BackupDir::new(backup_path(config, data)?, config.backup.keep))
 }
 
 /// The backup directory. Several nodes may share the configured one, so each uses a subdirectory.
-fn folder(config: &Config, data: &Path) -> Result<PathBuf> {
+fn backup_path(config: &Config, data: &Path) -> Result<PathBuf> {
     let Some(dir) = &config.backup.dir else { return Ok(data.join("backups")) };
     let node = config.name.clone().map_or_else(identity::node_name, Ok)?;
     Ok(dir.join(node.as_str()))
@@ -57,11 +55,11 @@ pub async fn open_store(
     member: impl FnOnce() -> Result<Arc<Member>>,
 ) -> Result<(Arc<RaftStore>, Arc<Member>)> {
     let dir = data.path().join("store");
-    let opened = match copy_before_upgrade(config, data, &dir).await? {
+    let opened = match back_up_before_upgrade(config, data, &dir).await? {
         Ok(()) => {
             let member = member()?;
-            let (options, links) = member.store_options();
-            let opened = RaftStore::open_member(&dir, options, links).await;
+            let (options, connections) = member.store_options();
+            let opened = RaftStore::open_member(&dir, options, connections).await;
             opened.map(|store| (store, member))
         }
         Err(error) => Err(error),
@@ -70,13 +68,13 @@ pub async fn open_store(
         Ok(opened) => return Ok(opened),
         Err(error) => error,
     };
-    let lost = error.is_loss();
+    let damaged = error.is_loss();
     let failed = anyhow::Error::new(error);
-    if !lost {
+    if !damaged {
         return Err(failed);
     }
-    let copies = daily_backups(config, data.path())?;
-    let newest = tokio::task::spawn_blocking(move || copies.newest()).await?;
+    let backups = daily_backups(config, data.path())?;
+    let newest = tokio::task::spawn_blocking(move || backups.newest()).await?;
     let Some(newest) = newest else { return Err(failed) };
     let (newest, data) = (newest.display(), data.path().display());
     Err(failed.context(format!(
@@ -86,7 +84,7 @@ pub async fn open_store(
 }
 
 /// Backs up a store in an older format. The inner error comes from opening the store.
-async fn copy_before_upgrade(
+async fn back_up_before_upgrade(
     config: &Config,
     data: &DataDir,
     dir: &Path,
@@ -97,9 +95,9 @@ async fn copy_before_upgrade(
         Err(error) => return Ok(Err(error)),
     };
     let (dir, key) = (dir.to_owned(), data.path().join("data.key"));
-    let folder = folder(config, data.path())?;
+    let backup_dir = backup_path(config, data.path())?;
     let name = format!("store-format-{format}");
-    let copying = move || upgrade::copy(&dir, &key, &folder, &name);
+    let copying = move || upgrade::copy(&dir, &key, &backup_dir, &name);
     let copy = tokio::task::spawn_blocking(copying).await?;
     let copy = copy.context("cannot back up the store before upgrading it; nothing was changed")?;
     info!(copy = %copy.display(), format, "backed up the store before upgrading it");
@@ -107,7 +105,7 @@ async fn copy_before_upgrade(
 }
 
 /// A state snapshot and its accompanying files, by name.
-type Taken = (Snapshot, BTreeMap<String, Vec<u8>>);
+type Contents = (Snapshot, BTreeMap<String, Vec<u8>>);
 
 /// Creates backups of a running node.
 #[derive(Clone)]
@@ -120,51 +118,51 @@ pub struct BackupSource {
 impl BackupSource {
     /// Streams a backup of the current state.
     pub fn stream(&self) -> novacron_model::Result<ByteStream> {
-        let taken = self.take().map_err(|error| Error::unavailable(error.to_string()))?;
+        let contents = self.capture().map_err(|error| Error::unavailable(error.to_string()))?;
         let (source, (sender, receiver)) = (self.clone(), mpsc::channel(4));
         tokio::task::spawn_blocking(move || {
-            let written = source.write(taken, &mut |piece| {
-                let piece = Bytes::copy_from_slice(piece);
-                sender.blocking_send(Ok(piece)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+            let written = source.write(contents, &mut |chunk| {
+                let chunk = Bytes::copy_from_slice(chunk);
+                sender.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe.into())
             });
             if let Err(error) = written {
                 // If the reader has gone, the error cannot be reported.
                 let _ = sender.blocking_send(Err(Error::unavailable(error.to_string())));
             }
         });
-        let pieces = futures::stream::unfold(receiver, async |mut receiver| {
-            let piece = receiver.recv().await?;
-            Some((piece, receiver))
+        let chunks = futures::stream::unfold(receiver, async |mut receiver| {
+            let chunk = receiver.recv().await?;
+            Some((chunk, receiver))
         });
-        Ok(pieces.boxed())
+        Ok(chunks.boxed())
     }
 
-    /// Writes one backup per day until `end` is cancelled.
-    pub async fn keep(self, copies: BackupDir, end: CancellationToken) {
+    /// Writes one backup per day until `stop` is cancelled.
+    pub async fn run_daily(self, backups: BackupDir, stop: CancellationToken) {
         // Only the first of consecutive failures is published as an event.
-        let mut told = false;
+        let mut reported = false;
         loop {
-            let (source, copies) = (self.clone(), copies.clone());
-            let kept = tokio::task::spawn_blocking(move || source.keep_one(&copies)).await;
-            match kept.map_err(io::Error::other).flatten() {
+            let (source, backups) = (self.clone(), backups.clone());
+            let result = tokio::task::spawn_blocking(move || source.write_if_due(&backups)).await;
+            match result.map_err(io::Error::other).flatten() {
                 Ok(None) => {}
                 Ok(Some(path)) => {
                     info!(path = %path.display(), "state backup written");
-                    told = false;
+                    reported = false;
                 }
                 Err(error) => {
                     warn!(%error, "the daily state backup failed and will be retried");
-                    told = told || self.tell(&error).await;
+                    reported = reported || self.report_failure(&error).await;
                 }
             }
-            if end.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
+            if stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
                 return;
             }
         }
     }
 
     /// Publishes a backup failure as an event. Returns false if the commit failed.
-    async fn tell(&self, error: &io::Error) -> bool {
+    async fn report_failure(&self, error: &io::Error) -> bool {
         let node = object::get::<Node>(&self.store.snapshot(), None, &self.node).ok().flatten();
         let event = Event {
             sequence: 0,
@@ -183,34 +181,34 @@ impl BackupSource {
         self.store.commit(txn).await.is_ok()
     }
 
-    fn keep_one(&self, copies: &BackupDir) -> io::Result<Option<PathBuf>> {
+    fn write_if_due(&self, backups: &BackupDir) -> io::Result<Option<PathBuf>> {
         let now = clock::now();
-        if !copies.is_due(now) {
+        if !backups.is_due(now) {
             return Ok(None);
         }
-        let taken = self.take()?;
-        let path = copies.add(now, |file| {
+        let contents = self.capture()?;
+        let path = backups.add(now, |file| {
             let mut out = io::BufWriter::new(file);
-            self.write(taken, &mut |piece| out.write_all(piece))?;
+            self.write(contents, &mut |chunk| out.write_all(chunk))?;
             out.flush()
         });
-        let named = |error: io::Error| {
-            io::Error::new(error.kind(), format!("{}: {error}", copies.dir().display()))
+        let with_path = |error: io::Error| {
+            io::Error::new(error.kind(), format!("{}: {error}", backups.dir().display()))
         };
-        path.map(Some).map_err(named)
+        path.map(Some).map_err(with_path)
     }
 
     fn write(
         &self,
-        (at, files): Taken,
+        (state, files): Contents,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        backup::write(&at, &self.node, clock::now(), files, sink)
+        backup::write(&state, &self.node, clock::now(), files, sink)
     }
 
-    fn take(&self) -> io::Result<Taken> {
+    fn capture(&self) -> io::Result<Contents> {
         // Snapshot first: a key is written to its file before any state refers to it.
-        let at = self.store.snapshot();
+        let state = self.store.snapshot();
         let mut files = BTreeMap::new();
         for name in FILES {
             match fs::read(self.data.join(name)) {
@@ -220,11 +218,6 @@ impl BackupSource {
                 }
             }
         }
-        Ok((at, files))
+        Ok((state, files))
     }
-}
-
-/// Makes a directory's entries durable (fsync).
-pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }

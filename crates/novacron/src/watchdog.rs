@@ -19,8 +19,8 @@ pub struct Args {
     #[arg(long)]
     dir: PathBuf,
     /// Index of this watchdog
-    #[arg(long)]
-    place: u8,
+    #[arg(long = "place", value_name = "PLACE")]
+    index: u8,
     /// Reset the machine if a guest cannot be killed
     #[arg(long)]
     reset: bool,
@@ -34,27 +34,27 @@ pub fn run(args: &Args) -> ExitCode {
     let _ = rustix::process::setsid();
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return failed(&error),
+        Err(error) => return report_failure(&error),
     };
-    let power: &dyn HostReset = if args.reset { &SysrqReset } else { &NoReset };
-    let start = |place| start(&args.dir, place, args.reset);
-    match runtime.block_on(watch(&args.dir, args.place, power, &start)) {
+    let host_reset: &dyn HostReset = if args.reset { &SysrqReset } else { &NoReset };
+    let start = |index| start(&args.dir, index, args.reset);
+    match runtime.block_on(watch(&args.dir, args.index, host_reset, &start)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => failed(&error),
+        Err(error) => report_failure(&error),
     }
 }
 
-fn failed(error: &io::Error) -> ExitCode {
+fn report_failure(error: &io::Error) -> ExitCode {
     eprintln!("novacron keeper: {error}");
     ExitCode::FAILURE
 }
 
-/// Starts watchdog number `place` in its own process group. Must be called within a Tokio runtime,
+/// Starts watchdog number `index` in its own process group. Must be called within a Tokio runtime,
 /// which reaps the process.
-pub fn start(dir: &Path, place: u8, reset: bool) -> io::Result<()> {
+pub fn start(dir: &Path, index: u8, reset: bool) -> io::Result<()> {
     // The running executable, even if an upgrade has replaced the file on disk.
     let mut command = Command::new("/proc/self/exe");
-    command.arg("keeper").arg("--dir").arg(dir).args(["--place", &place.to_string()]);
+    command.arg("keeper").arg("--dir").arg(dir).args(["--place", &index.to_string()]);
     if reset {
         command.arg("--reset");
     }

@@ -1,4 +1,4 @@
-//! Functions: their length. A function is read from its `fn` line to the closing brace at the
+//! Checks function length. A function extends from its `fn` line to the closing brace at the
 //! same indentation, which formatted code guarantees.
 
 use super::percentile;
@@ -10,7 +10,7 @@ const FUNCTION_MAX: usize = 70;
 /// Tables and dispatchers that read best in one piece: (file, function).
 const TABLES: [(&str, &str); 0] = [];
 
-pub fn breaches(sources: &[Source]) -> Vec<String> {
+pub fn violations(sources: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     let mut sizes = Vec::new();
     for source in sources.iter().filter(|source| !source.test) {
@@ -18,23 +18,25 @@ pub fn breaches(sources: &[Source]) -> Vec<String> {
         for (name, size) in functions(&lines) {
             sizes.push(size);
             let path = source.path.to_string_lossy();
-            let table = TABLES.iter().any(|(file, each)| *file == path && *each == name);
+            let table = TABLES.iter().any(|(file, function)| *file == path && *function == name);
             if size > FUNCTION_MAX && !table {
-                found.push(format!("{path}: fn {name}: {size} lines; {FUNCTION_MAX} at most"));
+                found.push(format!("{path}: fn {name}: {size} lines; the limit is {FUNCTION_MAX}"));
             }
         }
     }
     let size = percentile(sizes, 95);
     if size > P95_MAX {
-        found.push(format!("functions: {size} lines at 95 %; {P95_MAX} are the limit"));
+        found.push(format!(
+            "functions: {size} lines at the 95th percentile; the limit is {P95_MAX}"
+        ));
     }
     found
 }
 
 /// Name and length in lines of each function with a body.
 fn functions<'a>(lines: &[&'a str]) -> Vec<(&'a str, usize)> {
-    let starts = lines.iter().enumerate().filter_map(|(at, line)| Some((at, fn_name(line)?)));
-    starts.filter_map(|(at, name)| Some((name, body(&lines[at..])?))).collect()
+    let starts = lines.iter().enumerate().filter_map(|(index, line)| Some((index, fn_name(line)?)));
+    starts.filter_map(|(index, name)| Some((name, body_length(&lines[index..])?))).collect()
 }
 
 fn fn_name(line: &str) -> Option<&str> {
@@ -42,7 +44,7 @@ fn fn_name(line: &str) -> Option<&str> {
     let rest = if let Some(rest) = code.strip_prefix("fn ") {
         rest
     } else {
-        let (words, rest) = code.split_once(" fn ")?;
+        let (modifiers, rest) = code.split_once(" fn ")?;
         let modifier = |word: &str| {
             matches!(word, "async" | "const" | "unsafe" | "extern")
                 || word.starts_with("pub")
@@ -50,26 +52,26 @@ fn fn_name(line: &str) -> Option<&str> {
                 || word.starts_with("super)")
                 || word.starts_with('"')
         };
-        words.split(' ').all(modifier).then_some(rest)?
+        modifiers.split(' ').all(modifier).then_some(rest)?
     };
     let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_')?;
     Some(&rest[..end])
 }
 
 /// Lines up to the closing brace; `None` for a declaration without a body.
-fn body(lines: &[&str]) -> Option<usize> {
+fn body_length(lines: &[&str]) -> Option<usize> {
     let first = lines.first()?;
     let indent = first.len() - first.trim_start().len();
     let close = format!("{}}}", " ".repeat(indent));
-    for (at, line) in lines.iter().enumerate() {
+    for (index, line) in lines.iter().enumerate() {
         if line.starts_with(&close) {
-            return Some(at + 1);
+            return Some(index + 1);
         }
-        let one_line = at == 0 && line.ends_with('}');
+        let one_line = index == 0 && line.ends_with('}');
         if one_line {
             return Some(1);
         }
-        if line.ends_with(';') && !lines[..=at].iter().any(|each| each.ends_with('{')) {
+        if line.ends_with(';') && !lines[..=index].iter().any(|line| line.ends_with('{')) {
             return None;
         }
     }

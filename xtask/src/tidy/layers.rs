@@ -29,6 +29,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("novacron-driver-qemu", 3),
     ("novacron-leader", 4),
     ("novacron-sim", 4),
+    ("novacron-cluster", 5),
     ("novacron", 6),
     ("xtask", 7),
 ];
@@ -54,6 +55,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("novacron-api", "novacron-host"),
     ("novacron-sim", "novacron-raft"),
     ("novacron-sim", "novacron-raft-sim"),
+    ("novacron-cluster", "novacron-raft-sim"),
     ("novacron", "novacron-raft-sim"),
 ];
 
@@ -74,7 +76,7 @@ struct Dependency {
     kind: Option<String>,
 }
 
-pub fn breaches(root: &Path) -> Result<Vec<String>> {
+pub fn violations(root: &Path) -> Result<Vec<String>> {
     let cargo = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--format-version=1", "--offline"])
         .current_dir(root)
@@ -84,24 +86,26 @@ pub fn breaches(root: &Path) -> Result<Vec<String>> {
         bail!("cargo metadata: {}", String::from_utf8_lossy(&cargo.stderr));
     }
     let metadata: Metadata = serde_json::from_slice(&cargo.stdout)?;
-    Ok(metadata.packages.iter().flat_map(package_breaches).collect())
+    Ok(metadata.packages.iter().flat_map(package_violations).collect())
 }
 
-fn package_breaches(package: &Package) -> Vec<String> {
-    let Some(own) = layer(&package.name) else {
-        return vec![format!("crate {} has no layer; give it one in tidy/layers.rs", package.name)];
+fn package_violations(package: &Package) -> Vec<String> {
+    let Some(own_layer) = layer(&package.name) else {
+        return vec![format!("crate {} has no layer; add it to tidy/layers.rs", package.name)];
     };
-    let built = package.dependencies.iter().filter(|each| each.kind.as_deref() != Some("dev"));
+    let built =
+        package.dependencies.iter().filter(|dependency| dependency.kind.as_deref() != Some("dev"));
     built
-        .filter(|each| {
-            layer(&each.name).is_some_and(|below| below >= own) || is_forbidden(package, each)
+        .filter(|dependency| {
+            layer(&dependency.name).is_some_and(|other_layer| other_layer >= own_layer)
+                || is_forbidden(package, dependency)
         })
-        .map(|each| format!("crate {} must not use {}", package.name, each.name))
+        .map(|dependency| format!("crate {} must not use {}", package.name, dependency.name))
         .collect()
 }
 
 fn layer(name: &str) -> Option<u8> {
-    LAYERS.iter().find(|(each, _)| *each == name).map(|(_, layer)| *layer)
+    LAYERS.iter().find(|(krate, _)| *krate == name).map(|(_, layer)| *layer)
 }
 
 fn is_forbidden(package: &Package, dependency: &Dependency) -> bool {
@@ -119,9 +123,9 @@ mod tests {
 
     #[test]
     fn a_crate_uses_lower_layers_only() {
-        assert!(package_breaches(&package("novacron-control", "novacron-store")).is_empty());
-        assert_eq!(package_breaches(&package("novacron-store", "novacron-control")).len(), 1);
-        assert_eq!(package_breaches(&package("novacron-control", "novacron-host")).len(), 1);
-        assert_eq!(package_breaches(&package("newcomer", "serde")).len(), 1);
+        assert!(package_violations(&package("novacron-control", "novacron-store")).is_empty());
+        assert_eq!(package_violations(&package("novacron-store", "novacron-control")).len(), 1);
+        assert_eq!(package_violations(&package("novacron-control", "novacron-host")).len(), 1);
+        assert_eq!(package_violations(&package("newcomer", "serde")).len(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! Files: their size, their head, their name.
+//! Reads the source files and checks their size, module comment and name.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,11 +11,11 @@ const MEDIAN_MAX: usize = 150;
 const P95_MAX: usize = 450;
 const FILE_MAX: usize = 800;
 
-/// Names that say nothing about what a file owns.
-const EMPTY_NAMES: [&str; 5] = ["utils", "util", "common", "helpers", "misc"];
+/// Names that do not describe a file's content.
+const VAGUE_NAMES: [&str; 5] = ["utils", "util", "common", "helpers", "misc"];
 
-/// Code that compiles in the checkout's path. Checkouts share their builds (`setup/build-cache`), so
-/// read `CARGO_MANIFEST_DIR` at run time instead.
+/// Code that compiles in the checkout's path. Checkouts share their builds (`setup/build-cache`),
+/// so read `CARGO_MANIFEST_DIR` at run time instead.
 const CHECKOUT_PATHS: [&str; 2] = ["env!(\"CARGO_MANIFEST_DIR", "include_str!(\"../../../"];
 
 /// One Rust file of the product, without its test module.
@@ -38,15 +38,15 @@ impl Source {
 /// All Rust files of the workspace, in path order.
 pub fn read(root: &Path) -> Result<Vec<Source>> {
     let mut paths = Vec::new();
-    for folder in ["crates", "xtask", "tests"] {
-        walk(&root.join(folder), &mut paths)?;
+    for dir in ["crates", "xtask", "tests"] {
+        walk(&root.join(dir), &mut paths)?;
     }
     paths.sort();
     paths.iter().map(|path| source(root, path)).collect()
 }
 
-fn walk(folder: &Path, paths: &mut Vec<PathBuf>) -> Result<()> {
-    let Ok(entries) = fs::read_dir(folder) else { return Ok(()) };
+fn walk(dir: &Path, paths: &mut Vec<PathBuf>) -> Result<()> {
+    let Ok(entries) = fs::read_dir(dir) else { return Ok(()) };
     for entry in entries {
         let path = entry?.path();
         if path.is_dir() && !path.ends_with("target") {
@@ -69,16 +69,18 @@ fn source(root: &Path, path: &Path) -> Result<Source> {
     Ok(Source { path, text, product, test: is_test })
 }
 
-pub fn breaches(sources: &[Source]) -> Vec<String> {
+pub fn violations(sources: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for source in sources {
         let path = source.path.display();
         let name = source.path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-        if EMPTY_NAMES.contains(&name) {
-            found.push(format!("{path}: \"{name}\" does not say what the file owns"));
+        if VAGUE_NAMES.contains(&name) {
+            found.push(format!("{path}: \"{name}\" does not describe the file's content"));
         }
         if !source.text.starts_with("//!") {
-            found.push(format!("{path}: must open with `//!`: what it owns, what it leaves"));
+            found.push(format!(
+                "{path}: must start with a `//!` comment that states its responsibility"
+            ));
         }
         if let Some(text) = CHECKOUT_PATHS.iter().find(|text| source.text.contains(**text))
             && !source.path.starts_with("xtask/src/tidy")
@@ -86,7 +88,7 @@ pub fn breaches(sources: &[Source]) -> Vec<String> {
             found.push(format!("{path}: `{text}` ties a cached build to one checkout"));
         }
         if !source.test && source.product > FILE_MAX {
-            found.push(format!("{path}: {} lines; {FILE_MAX} are the limit", source.product));
+            found.push(format!("{path}: {} lines; the limit is {FILE_MAX}", source.product));
         }
     }
     let sizes: Vec<usize> =
@@ -94,7 +96,8 @@ pub fn breaches(sources: &[Source]) -> Vec<String> {
     for (percent, limit) in [(50, MEDIAN_MAX), (95, P95_MAX)] {
         let size = percentile(sizes.clone(), percent);
         if size > limit {
-            found.push(format!("files: {size} lines at {percent} %; {limit} are the limit"));
+            found
+                .push(format!("files: {size} lines at percentile {percent}; the limit is {limit}"));
         }
     }
     found

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail};
 use novacron_cli::{Globals, RecoverArgs};
+use novacron_cluster::files::sync_dir;
+use novacron_cluster::{Membership, clock};
 use novacron_control::cluster::member;
 use novacron_model::{Member, Object};
 use novacron_raft::{Options, Survivor};
 use novacron_store::object;
 
-use super::{restore, sync_dir};
-use crate::clock;
-use crate::cluster::Membership;
+use super::restore;
 use crate::config::Config;
 use crate::data_dir::{self, DataDir};
 
@@ -27,34 +27,34 @@ pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
     }
     let data = DataDir::open(&path)?;
     restore::finish(data.path())?;
-    let own = Membership::of(&config, data.path())?;
+    let membership = Membership::load(&config.cluster_config(), data.path())?;
     let survivor = Survivor::read(&path.join("store"))?;
-    if *survivor.voters() == BTreeSet::from([own.number]) {
-        bail!("node \"{}\" is already the only voter; just start it", own.name);
+    if *survivor.voters() == BTreeSet::from([membership.number]) {
+        bail!("node \"{}\" is already the only voter; just start it", membership.name);
     }
-    let at = survivor.snapshot();
-    let members = object::list::<Member>(&at, None);
-    let Some(name) = members.iter().find(|member| member.spec.number == own.number) else {
-        bail!("node \"{}\" is no longer a member", own.name);
+    let state = survivor.snapshot();
+    let members = object::list::<Member>(&state, None);
+    let Some(listed) = members.iter().find(|member| member.spec.number == membership.number) else {
+        bail!("node \"{}\" is no longer a member", membership.name);
     };
     let others: Vec<&str> =
-        members.iter().map(Object::name).filter(|other| *other != name.name()).collect();
+        members.iter().map(Object::name).filter(|other| *other != listed.name()).collect();
     let others = others.join(", ");
     eprintln!(
         "node \"{}\" will be the only voter, at revision {}. Any later commits are lost.\n\
          No VM starts until each of these nodes is back, fenced or removed: {others}",
-        own.name,
-        at.revision()
+        membership.name,
+        state.revision()
     );
-    let asked = novacron_cli::confirm("Are most voters permanently lost?", args.yes);
-    asked.map_err(|failure| anyhow!("{failure}"))?;
-    let first = member::recover(&at, clock::now(), own.name.as_str())?;
-    let replaced = restore::replace(&path, |part| {
-        let store = part.join("new/store");
-        restore::private(&store)?;
-        let options = Options { node: own.number, ..Options::default() };
-        survivor.create_store(&store, &options, &first)?;
-        Ok(sync_dir(&part.join("new"))?)
+    let confirmed = novacron_cli::confirm("Are most voters permanently lost?", args.yes);
+    confirmed.map_err(|failure| anyhow!("{failure}"))?;
+    let first_txn = member::recover(&state, clock::now(), membership.name.as_str())?;
+    let replaced = restore::replace(&path, |staging| {
+        let store = staging.join("new/store");
+        restore::create_private_dir(&store)?;
+        let options = Options { node: membership.number, ..Options::default() };
+        survivor.create_store(&store, &options, &first_txn)?;
+        Ok(sync_dir(&staging.join("new"))?)
     })?;
     if let Some(replaced) = replaced {
         println!("the former store is in {}", replaced.display());

@@ -5,35 +5,41 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use futures::StreamExt;
+use hyper::body::Incoming;
+use hyper::{Method, Request, Response};
 use novacron_agent::{ByteStream, Duplex, PeerClient};
 use novacron_api::{Nodes, gateway};
-use novacron_model::{Error, Member as Listed, Name, Object, Result};
+use novacron_model::{Error, Member as MemberKind, Name, Object, Result};
+use novacron_pki::member_name;
 use novacron_raft::Peer;
-use novacron_raft::transport::{PeerConnections, Service, Tunnel};
+use novacron_raft::transport::{Body, PeerConnections, Service, Tunnel};
 use novacron_store::{Snapshot, Store, object};
 use uuid::Uuid;
 
-use super::images::IMAGES;
+use crate::error::internal;
+use crate::images::IMAGES;
+use crate::route;
 
+/// Finds other members by name or number, and connects to them.
 pub struct PeerDirectory {
-    pub links: Arc<PeerConnections>,
+    pub connections: Arc<PeerConnections>,
     /// The store in which members are looked up. A worker's store lists only the members that
     /// concern it.
     store: OnceLock<Arc<dyn Store>>,
 }
 
 impl PeerDirectory {
-    pub fn new(links: Arc<PeerConnections>) -> Arc<Self> {
-        Arc::new(Self { links, store: OnceLock::new() })
+    pub fn new(connections: Arc<PeerConnections>) -> Arc<Self> {
+        Arc::new(Self { connections, store: OnceLock::new() })
     }
 
     /// Sets the store in which members are looked up.
-    pub fn know(&self, store: Arc<dyn Store>) {
+    pub fn set_store(&self, store: Arc<dyn Store>) {
         // Set once, by the server that opened the store.
         let _ = self.store.set(store);
     }
 
-    pub fn at(&self) -> Result<Snapshot> {
+    pub fn snapshot(&self) -> Result<Snapshot> {
         let store = self.store.get();
         store
             .map(|store| store.snapshot())
@@ -41,18 +47,34 @@ impl PeerDirectory {
     }
 
     pub fn peer(&self, node: &str) -> Result<Peer> {
-        let member = object::expect::<Listed>(&self.at()?, None, node)?;
+        let member = object::expect::<MemberKind>(&self.snapshot()?, None, node)?;
         Ok(Peer { number: member.spec.number, address: member.spec.address })
     }
 
     /// The member with this number, unless it has been removed.
-    pub fn member(&self, number: u64) -> Option<Object<Listed>> {
-        let members = object::list::<Listed>(&self.at().ok()?, None);
+    pub fn member(&self, number: u64) -> Option<Object<MemberKind>> {
+        let members = object::list::<MemberKind>(&self.snapshot().ok()?, None);
         members.into_iter().find(|member| member.spec.number == number)
     }
 
+    /// Sends a request to a node's cluster port; see [`route::path`]. The caller checks the status
+    /// of the response and sets a timeout.
+    pub async fn request(
+        &self,
+        node: &str,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> Result<Response<Incoming>> {
+        let peer = self.peer(node)?;
+        let uri = format!("https://{}{path}", member_name(peer.number));
+        let request = Request::builder().method(method).uri(uri).body(body).map_err(internal)?;
+        let response = self.connections.request(&peer, request).await;
+        response.map_err(|error| Error::unavailable(error.to_string()))
+    }
+
     async fn tunnel(&self, node: &str, service: Service) -> Result<Tunnel> {
-        let stream = self.links.tunnel(&self.peer(node)?, service).await;
+        let stream = self.connections.tunnel(&self.peer(node)?, service).await;
         stream.map_err(|error| Error::unavailable(error.to_string()))
     }
 }
@@ -61,10 +83,13 @@ impl PeerDirectory {
 impl PeerClient for PeerDirectory {
     async fn image(&self, node: &Name, pool: &str, image: Uuid) -> Result<ByteStream> {
         let peer = self.peer(node.as_str())?;
-        let files = self.links.download(&peer, &format!("{IMAGES}{pool}/{image}")).await;
+        let files = self
+            .connections
+            .download(&peer, &format!("{}/{pool}/{image}", route::path(IMAGES)))
+            .await;
         let files = files.map_err(|error| Error::unavailable(error.to_string()))?;
         let broken = |error| Error::unavailable(format!("the connection broke: {error}"));
-        Ok(files.map(move |piece| piece.map_err(broken)).boxed())
+        Ok(files.map(move |chunk| chunk.map_err(broken)).boxed())
     }
 
     async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>> {
@@ -72,25 +97,25 @@ impl PeerClient for PeerDirectory {
     }
 
     async fn pipe(&self, node: &Name) -> Result<Box<dyn Duplex>> {
-        let stream = self.links.pipe(&self.peer(node.as_str())?, Service::Agent).await;
+        let stream = self.connections.pipe(&self.peer(node.as_str())?, Service::Agent).await;
         Ok(Box::new(stream.map_err(|error| Error::unavailable(error.to_string()))?))
     }
 }
 
 /// Routes API requests by node name, to a node in this process or to another member.
 pub struct NodeRouter {
-    pub around: Arc<PeerDirectory>,
+    pub peers: Arc<PeerDirectory>,
     /// Nodes whose agents run in this process.
-    pub here: BTreeSet<String>,
+    pub local_nodes: BTreeSet<String>,
 }
 
 #[async_trait]
 impl Nodes for NodeRouter {
     fn serves(&self, node: &str) -> bool {
-        self.here.contains(node)
+        self.local_nodes.contains(node)
     }
 
     async fn connect(&self, node: &str) -> Result<Box<dyn gateway::Duplex>> {
-        Ok(Box::new(self.around.tunnel(node, Service::Api).await?))
+        Ok(Box::new(self.peers.tunnel(node, Service::Api).await?))
     }
 }

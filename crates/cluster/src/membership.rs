@@ -5,14 +5,14 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
-use novacron_model::Name;
+use novacron_model::{Error, Name, Result};
 use novacron_raft::backup_retention::write_whole;
 use serde::{Deserialize, Serialize};
 
-use crate::config::Config;
+use crate::ClusterConfig;
+use crate::error::{Context, internal};
+use crate::files::sync_dir;
 use crate::identity;
-use crate::state::sync_dir;
 
 /// A node's identity in its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,63 +26,68 @@ pub struct Membership {
 
 impl Membership {
     /// The membership stored in the data directory, or else that of a founder.
-    pub fn of(config: &Config, data: &Path) -> Result<Self> {
-        let given = config.name.clone();
+    pub fn load(config: &ClusterConfig, data: &Path) -> Result<Self> {
+        let configured = config.name.clone();
         match Self::read(data)? {
-            Some(own) if given.as_ref().is_some_and(|given| *given != own.name) => bail!(
-                "this node joined its cluster as \"{0}\" and keeps that name: start it with --name {0}",
-                own.name
-            ),
-            Some(own) => Ok(own),
+            Some(stored)
+                if configured.as_ref().is_some_and(|configured| *configured != stored.name) =>
+            {
+                Err(Error::conflict(format!(
+                    "this node joined its cluster as \"{0}\" and keeps that name: start it with \
+                     --name {0}",
+                    stored.name
+                )))
+            }
+            Some(stored) => Ok(stored),
             None => {
-                let name = given.map_or_else(identity::node_name, Ok)?;
+                let name = configured.map_or_else(identity::node_name, Ok)?;
                 Ok(Self { name, number: 1, worker: false })
             }
         }
     }
 
     pub fn read(data: &Path) -> Result<Option<Self>> {
-        read(&folder(data).join("member.json"))
+        read(&cluster_dir(data).join("member.json"))
     }
 
     /// Marks the state in a data directory as restored from a backup. The other members listed in
     /// that state are not this node's peers.
     pub fn mark_restored(data: &Path) -> Result<()> {
-        write(&alone(data), &())
+        write(&restore_marker(data), &())
     }
 
     pub fn is_marked_restored(data: &Path) -> bool {
-        alone(data).exists()
+        restore_marker(data).exists()
     }
 
     /// Removes the restore marker.
-    pub fn settle(data: &Path) -> Result<()> {
-        let removed = fs::remove_file(alone(data));
-        let durable = removed.and_then(|()| sync_dir(&folder(data)));
+    pub fn clear_restore_marker(data: &Path) -> Result<()> {
+        let removed = fs::remove_file(restore_marker(data));
+        let durable = removed.and_then(|()| sync_dir(&cluster_dir(data)));
         durable.context("cannot remove the restore marker")
     }
 
     pub fn write(&self, data: &Path) -> Result<()> {
-        write(&folder(data).join("member.json"), self)
+        write(&cluster_dir(data).join("member.json"), self)
     }
 }
 
 /// The directory that holds this node's membership files and key.
-pub fn folder(data: &Path) -> PathBuf {
+pub fn cluster_dir(data: &Path) -> PathBuf {
     data.join("cluster")
 }
 
-fn alone(data: &Path) -> PathBuf {
-    folder(data).join("alone.json")
+fn restore_marker(data: &Path) -> PathBuf {
+    cluster_dir(data).join("alone.json")
 }
 
 pub fn key_file(data: &Path) -> PathBuf {
-    folder(data).join("member.key")
+    cluster_dir(data).join("member.key")
 }
 
 /// The file with a worker's credentials, issued when it joined and updated since.
 pub fn credentials_file(data: &Path) -> PathBuf {
-    folder(data).join("worker.json")
+    cluster_dir(data).join("worker.json")
 }
 
 /// Reads a JSON file; `None` if it does not exist.
@@ -98,10 +103,10 @@ pub fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>> {
 /// Writes a JSON file atomically and durably.
 pub fn write(path: &Path, value: &impl Serialize) -> Result<()> {
     let failed = || format!("cannot write {}", path.display());
-    let folder = path.parent().with_context(failed)?;
-    fs::create_dir_all(folder).with_context(failed)?;
-    let json = serde_json::to_vec(value)?;
+    let parent = path.parent().with_context(failed)?;
+    fs::create_dir_all(parent).with_context(failed)?;
+    let json = serde_json::to_vec(value).map_err(internal)?;
     write_whole(path, |file| file.write_all(&json))
-        .and_then(|()| sync_dir(folder))
+        .and_then(|()| sync_dir(parent))
         .with_context(failed)
 }

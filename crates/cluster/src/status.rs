@@ -7,11 +7,11 @@ use novacron_api::cluster::{Cluster, Invite};
 use novacron_control::cluster::member::version;
 use novacron_model::cluster::MemberView;
 use novacron_model::cluster::node::NodeState;
-use novacron_model::{ClusterView, Error, Member as Listed, Node, Object, Result};
-use novacron_raft::Member as Seen;
+use novacron_model::{ClusterView, Error, Member as MemberKind, Node, Object, Result};
+use novacron_raft::Member as RaftMember;
 use novacron_store::{Snapshot, Store, object};
 
-use super::{Member, address};
+use crate::{Member, address};
 
 /// Implements the API's `Cluster` trait for a replica.
 pub struct ReplicaClusterApi {
@@ -22,31 +22,34 @@ pub struct ReplicaClusterApi {
 impl Cluster for ReplicaClusterApi {
     async fn view(&self) -> ClusterView {
         let Ok(store) = self.member.store() else { return ClusterView::of(None, 0, Vec::new()) };
-        let seen = store.members().await;
-        let at = store.snapshot();
-        let listed = object::list::<Listed>(&at, None);
+        let raft_members = store.members().await;
+        let state = store.snapshot();
+        let listed = object::list::<MemberKind>(&state, None);
         let voters = store.known_voters();
         let members = listed.iter().map(|member| {
             let number = member.spec.number;
-            let seen = seen.iter().find(|seen| seen.number == number);
-            view(&at, member, seen, voters.contains(&number))
+            let raft_member = raft_members.iter().find(|raft_member| raft_member.number == number);
+            member_view(&state, member, raft_member, voters.contains(&number))
         });
-        let version = Some(version::of(&at, &listed));
+        let version = Some(version::of(&state, &listed));
         ClusterView { version, ..ClusterView::of(None, store.term(), members.collect()) }
     }
 
     async fn invite(&self, loopback: bool) -> Result<Invite> {
-        let told =
-            self.member.listen().await.map_err(|error| Error::conflict(format!("{error:#}")))?;
-        if address::is_loopback(&told) && !loopback {
+        let advertised =
+            self.member.listen().await.map_err(|error| Error::conflict(error.message))?;
+        if address::is_loopback(&advertised) && !loopback {
             return Err(Error::conflict(format!(
-                "other machines cannot reach this node at {told}"
+                "other machines cannot reach this node at {advertised}"
             ))
             .at("loopback")
-            .hint("start the server with --advertise ADDRESS; or pass --loopback when all nodes run on this machine"));
+            .hint(
+                "start the server with --advertise ADDRESS; or pass --loopback when all nodes run \
+                 on this machine",
+            ));
         }
         self.member.register().await?;
-        Ok(Invite { address: told, fingerprint: self.member.authority.fingerprint() })
+        Ok(Invite { address: advertised, fingerprint: self.member.authority.fingerprint() })
     }
 
     async fn catch_up(&self) -> bool {
@@ -57,25 +60,30 @@ impl Cluster for ReplicaClusterApi {
     }
 }
 
-fn view(at: &Snapshot, member: &Object<Listed>, seen: Option<&Seen>, voter: bool) -> MemberView {
+fn member_view(
+    state: &Snapshot,
+    member: &Object<MemberKind>,
+    raft_member: Option<&RaftMember>,
+    voter: bool,
+) -> MemberView {
     // Raft does not track workers, so their reachability comes from their lease.
-    let worker = (!member.spec.replica).then(|| answers(at, member.name()));
+    let worker = (!member.spec.replica).then(|| is_renewing_lease(state, member.name()));
     MemberView {
         name: member.name().to_owned(),
         number: member.spec.number,
         address: member.spec.address.clone(),
         role: member.spec.role,
         voter,
-        leader: seen.is_some_and(|seen| seen.leader),
-        reachable: seen.map(|seen| seen.reachable).or(worker),
-        lag: seen.and_then(|seen| seen.lag),
+        leader: raft_member.is_some_and(|raft_member| raft_member.leader),
+        reachable: raft_member.map(|raft_member| raft_member.reachable).or(worker),
+        lag: raft_member.and_then(|raft_member| raft_member.lag),
         awaited: member.status.awaited.is_some(),
     }
 }
 
 /// Whether a node is renewing its lease.
-fn answers(at: &Snapshot, node: &str) -> bool {
-    let node = object::get::<Node>(at, None, node).ok().flatten();
+fn is_renewing_lease(state: &Snapshot, node: &str) -> bool {
+    let node = object::get::<Node>(state, None, node).ok().flatten();
     let state = node.map_or(NodeState::Unknown, |node| node.status.state);
     matches!(state, NodeState::Ready | NodeState::Maintenance)
 }

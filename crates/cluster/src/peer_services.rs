@@ -1,6 +1,6 @@
-//! The services that this node offers to other members: its API, its agent and its images.
+//! The services that this node offers to other members: its API, its agent and its routes.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
@@ -8,16 +8,26 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use novacron_agent::AgentHandle;
 use novacron_api::ForMembers;
-use novacron_model::Name;
+use novacron_model::{Name, Result};
 use novacron_raft::transport::{Body, Service, full, refuse};
 use tracing::debug;
 
-use super::images::give;
+use crate::images::ImageRoute;
+use crate::route::{Route, RouteMatch, RouteTable};
 
-#[derive(Default)]
+/// The targets of requests that arrive on the cluster port of a replica or a worker.
 pub struct PeerServices {
     api: OnceLock<ForMembers>,
-    agent: OnceLock<AgentHandle>,
+    agent: Arc<OnceLock<AgentHandle>>,
+    routes: RouteTable,
+}
+
+impl Default for PeerServices {
+    fn default() -> Self {
+        let agent = Arc::new(OnceLock::new());
+        let images: Arc<dyn Route> = Arc::new(ImageRoute { agent: agent.clone() });
+        Self { api: OnceLock::new(), agent, routes: RouteTable::new([images]) }
+    }
 }
 
 /// The member that makes a request.
@@ -41,26 +51,31 @@ impl PeerServices {
         let _ = self.agent.set(agent);
     }
 
-    pub async fn image(&self, wanted: &str) -> Response<Body> {
-        give(self.agent.get(), wanted).await
+    /// Serves a route to other members. Fails if its name is malformed or in use.
+    pub fn add_route(&self, route: Arc<dyn Route>) -> Result<()> {
+        self.routes.add(route)
+    }
+
+    pub(crate) fn find_route(&self, request: &Request<Incoming>) -> Option<RouteMatch> {
+        self.routes.find(request.method(), request.uri().path())
     }
 
     /// Opens a dedicated stream from a member to this node's API or agent.
-    pub fn tunnel(&self, visitor: PeerCaller, request: Request<Incoming>) -> Response<Body> {
+    pub(crate) fn tunnel(&self, caller: PeerCaller, request: Request<Incoming>) -> Response<Body> {
         let (api, agent) = (self.api.get().cloned(), self.agent.get().cloned());
         let starting = || refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
         match Service::asked_for(&request) {
             Some(Service::Api) => match api {
-                Some(api) if visitor.replica => {
-                    open(request, move |stream| async move { api.serve(stream).await })
+                Some(api) if caller.replica => {
+                    accept_upgrade(request, move |stream| async move { api.serve(stream).await })
                 }
-                Some(api) => {
-                    open(request, move |stream| async move { api.serve_worker(stream).await })
-                }
+                Some(api) => accept_upgrade(request, move |stream| async move {
+                    api.serve_worker(stream).await;
+                }),
                 None => starting(),
             },
-            Some(Service::Agent) => match (agent, visitor.node) {
-                (Some(agent), Some(node)) => open(request, move |stream| async move {
+            Some(Service::Agent) => match (agent, caller.node) {
+                (Some(agent), Some(node)) => accept_upgrade(request, move |stream| async move {
                     agent.hear(node, Box::new(stream));
                 }),
                 _ => starting(),
@@ -71,7 +86,7 @@ impl PeerServices {
 }
 
 /// Accepts the HTTP upgrade and serves the stream once it is established.
-fn open<F: Future<Output = ()> + Send>(
+fn accept_upgrade<F: Future<Output = ()> + Send>(
     request: Request<Incoming>,
     serve: impl FnOnce(TokioIo<Upgraded>) -> F + Send + 'static,
 ) -> Response<Body> {

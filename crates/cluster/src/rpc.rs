@@ -1,5 +1,5 @@
 //! The RPC handler of a replica's cluster port. It serves Raft traffic for members, the worker RPCs
-//! in `tending`, and join requests from unauthenticated nodes.
+//! in `worker_rpc`, named routes, and join requests from unauthenticated nodes.
 
 use std::sync::Arc;
 
@@ -11,20 +11,19 @@ use hyper::{Method, Request, Response, StatusCode};
 use novacron_api::{audit, auth};
 use novacron_control::cluster::member::{self, Joined, Joining};
 use novacron_control::storage::catalogue::Published;
-use novacron_control::{Admitted, Request as Admitting, commit_error};
-use novacron_model::{Code, Error, Member as Listed, Name, Result};
+use novacron_control::{Admitted, Request as AdmissionRequest, commit_error};
+use novacron_model::{Code, Error, Member as MemberKind, Name, Result};
 use novacron_pki::PublicKey;
 use novacron_raft::RaftStore;
 use novacron_raft::transport::{Body, Caller, Handler, full, refuse};
 use novacron_store::{CommitError, Store};
 use tracing::info;
 
-use super::images::IMAGES;
-use super::keys::{self, KEY};
-use super::leases::{self, LEASE};
-use super::messages::{Admission, JOIN, JoinRequest, to_bytes};
-use super::services::PeerCaller;
-use super::{Member, worker_rpc};
+use crate::keys::{self, KEY};
+use crate::leases::{self, LEASE};
+use crate::messages::{Admission, JOIN, JoinRequest, decode_base64};
+use crate::peer_services::PeerCaller;
+use crate::{Member, worker_rpc};
 use crate::{clock, identity};
 
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -47,19 +46,19 @@ impl Handler for ReplicaRpcHandler {
             let Caller::Member(number) = caller else {
                 return refuse(StatusCode::FORBIDDEN, "members only");
             };
+            if let Some(route) = self.member.peer_services.find_route(&request) {
+                return match self.peer_caller(number) {
+                    Ok(peer) => route.handle(peer, request.into_body()).await,
+                    Err(refused) => *refused,
+                };
+            }
             match (request.method(), path) {
-                (&Method::POST, LEASE) => self.lease(number, request).await,
-                (&Method::POST, KEY) => self.key(number, request).await,
+                (&Method::POST, LEASE) => self.renew_lease(number, request).await,
+                (&Method::POST, KEY) => self.receive_key(number, request).await,
                 (&Method::CONNECT, _) => match self.peer_caller(number) {
-                    Ok(visitor) => self.member.inside.tunnel(visitor, request),
+                    Ok(peer) => self.member.peer_services.tunnel(peer, request),
                     Err(refused) => *refused,
                 },
-                (&Method::GET, path) if path.starts_with(IMAGES) => {
-                    match self.peer_caller(number) {
-                        Ok(_) => self.member.inside.image(path.trim_start_matches(IMAGES)).await,
-                        Err(refused) => *refused,
-                    }
-                }
                 (&Method::POST, _) => {
                     worker_rpc::handle_request(&self.member, number, request).await
                 }
@@ -80,26 +79,26 @@ impl Handler for ReplicaRpcHandler {
 
 impl ReplicaRpcHandler {
     /// Handles a member's request to renew its node's lease.
-    async fn lease(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
+    async fn renew_lease(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
         let Ok(store) = self.member.store() else {
             return refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
         };
-        let Some(node) = leases::asking(store, number, request.into_body()).await else {
+        let Some(node) = leases::requesting_node(store, number, request.into_body()).await else {
             return refuse(StatusCode::FORBIDDEN, "the node belongs to another member");
         };
-        let told = self.member.leases.answer(store, &node).await;
-        match serde_json::to_vec(&told) {
-            Ok(answer) => Response::new(full(answer)),
+        let response = self.member.leases.answer(store, &node).await;
+        match serde_json::to_vec(&response) {
+            Ok(body) => Response::new(full(body)),
             Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         }
     }
 
     /// Receives a new data key from another member.
-    async fn key(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
-        if !self.member.around.member(number).is_some_and(|giver| giver.spec.replica) {
+    async fn receive_key(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
+        if !self.member.peers.member(number).is_some_and(|sender| sender.spec.replica) {
             return refuse(StatusCode::FORBIDDEN, "only a replica may distribute a data key");
         }
-        match keys::take(&self.member, request.into_body()).await {
+        match keys::receive_key(&self.member, request.into_body()).await {
             Ok(()) => Response::new(full(Vec::new())),
             Err(error) => {
                 tracing::warn!(%error, "failed to store a new data key");
@@ -114,7 +113,7 @@ impl ReplicaRpcHandler {
             let starting = refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
             return Err(Box::new(starting));
         };
-        let listed = self.member.around.member(number);
+        let listed = self.member.peers.member(number);
         let node = listed.as_ref().and_then(|listed| Name::new(listed.name()).ok());
         let replica = listed.as_ref().is_none_or(|listed| listed.spec.replica);
         if replica && !store.may_be_member(number) {
@@ -126,7 +125,7 @@ impl ReplicaRpcHandler {
     async fn join(&self, request: Request<Incoming>) -> Response<Body> {
         match self.admit(request).await {
             Ok(admission) => match serde_json::to_vec(&admission) {
-                Ok(answer) => Response::new(full(answer)),
+                Ok(body) => Response::new(full(body)),
                 Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
             },
             Err(error) => {
@@ -147,39 +146,44 @@ impl ReplicaRpcHandler {
         };
         let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX).collect().await;
         let body = body.map_err(|error| unreadable(&error))?.to_bytes();
-        let asked: JoinRequest =
+        let join: JoinRequest =
             serde_json::from_slice(&body).map_err(|error| unreadable(&error))?;
-        let key = to_bytes(&asked.key).ok_or_else(|| unreadable(&"the key is not base64"))?;
+        let key = decode_base64(&join.key).ok_or_else(|| unreadable(&"the key is not base64"))?;
         let key = PublicKey::new(&key)?;
         let joining = Joining {
-            name: asked.name.clone(),
-            address: asked.address.clone(),
+            name: join.name.clone(),
+            address: join.address.clone(),
             key: key.fingerprint(),
-            remote: asked.remote,
+            remote: join.remote,
         };
-        let joined = self.add_member(&asked.secret, &joining, asked.knows).await?;
-        info!(name = %asked.name, number = joined.number, version = %asked.version, "node joined");
+        let joined = self.add_member(&join.secret, &joining, join.max_version).await?;
+        info!(name = %join.name, number = joined.number, version = %join.version, "node joined");
         let worker = || worker_rpc::credentials(&self.member, &key, joined.number);
         Ok(Admission {
-            name: asked.name,
+            name: join.name,
             number: joined.number,
             role: joined.role,
             ca: self.member.authority.pem().to_owned(),
-            keys: joined.replica.then(|| keys::all(&self.member)),
+            keys: joined.replica.then(|| keys::export(&self.member)),
             worker: (!joined.replica).then(worker).transpose()?,
         })
     }
 
     /// Adds the node as a member. The join is planned again if the state changes before the commit.
-    async fn add_member(&self, secret: &str, joining: &Joining, knows: u32) -> Result<Joined> {
+    async fn add_member(
+        &self,
+        secret: &str,
+        joining: &Joining,
+        max_version: u32,
+    ) -> Result<Joined> {
         let store = self.member.store()?;
         let hash = novacron_api::sha256_hex(secret);
-        let _turn = self.member.enlisting.lock().await;
+        let _guard = self.member.join_lock.lock().await;
         loop {
-            let at = store.snapshot();
+            let state = store.snapshot();
             let mut fresh_uid = identity::fresh_uid;
-            let mut request = Admitting {
-                at: &at,
+            let mut request = AdmissionRequest {
+                at: &state,
                 now: clock::now(),
                 actor: "join token",
                 owner: "join token",
@@ -189,15 +193,15 @@ impl ReplicaRpcHandler {
                 published: Published::default(),
             };
             let joined = member::join(&mut request, &hash, joining)?;
-            member::version::check(&at, &joining.name, knows)?;
+            member::version::check(&state, &joining.name, max_version)?;
             if joined.txn.is_empty() {
                 return Ok(joined);
             }
             let mut admitted = Admitted { txn: joined.txn.clone(), task: None };
-            let (node, by) =
+            let (node, actor) =
                 (self.member.name.as_str(), auth::Caller::of_node(joining.name.as_str()));
-            let deed = audit::AuditedAction::on::<Listed>("join", joining.name.as_str());
-            audit::append(node, &by, deed, &request, &mut admitted)?;
+            let action = audit::AuditedAction::on::<MemberKind>("join", joining.name.as_str());
+            audit::append(node, &actor, action, &request, &mut admitted)?;
             match store.commit(admitted.txn).await {
                 Ok(_) => return Ok(joined),
                 Err(CommitError::Precondition { .. }) => {}

@@ -27,11 +27,11 @@ pub struct JoinRequest {
     #[serde(default)]
     pub remote: bool,
     /// The newest cluster version that the node supports.
-    #[serde(default = "first")]
-    pub knows: u32,
+    #[serde(rename = "knows", default = "first_version")]
+    pub max_version: u32,
 }
 
-fn first() -> u32 {
+fn first_version() -> u32 {
     version::FIRST
 }
 
@@ -69,7 +69,8 @@ pub struct Credentials {
     /// The worker's certificate, DER in base64.
     pub certificate: String,
     /// The members that hold a replica.
-    pub copies: Vec<Contact>,
+    #[serde(rename = "copies")]
+    pub replicas: Vec<Contact>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,38 +97,39 @@ pub const CLUSTER: &str = "/worker/cluster";
 #[derive(Serialize, Deserialize)]
 pub struct WorkerRequest<T> {
     pub node: Name,
-    pub what: T,
+    #[serde(rename = "what")]
+    pub payload: T,
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct Follow {
+pub struct FollowRequest {
     /// The worker's advertised address.
     pub address: String,
     pub known: ViewVersion,
     /// UIDs of guests that may be running on the worker.
     pub guests: Vec<String>,
     /// The newest cluster version that the worker supports.
-    #[serde(default = "first")]
-    pub knows: u32,
+    #[serde(rename = "knows", default = "first_version")]
+    pub max_version: u32,
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct Write {
+pub struct CommitRequest {
     /// The revision on which the transaction was planned.
     pub since: Revision,
     pub txn: Txn,
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct Unseal {
+pub struct DecryptRequest {
     pub vm: Key,
     pub secret: Secret,
 }
 
-pub fn to_text(bytes: &[u8]) -> String {
+pub fn encode_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-pub fn to_bytes(text: &str) -> Option<Vec<u8>> {
+pub fn decode_base64(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok()
 }

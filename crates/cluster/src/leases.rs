@@ -8,13 +8,13 @@ use hyper::Request;
 use hyper::body::Incoming;
 use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
 use novacron_leader::LeaseResponse;
-use novacron_model::Member as Listed;
+use novacron_model::Member as MemberKind;
 use novacron_pki::member_name;
 use novacron_raft::transport::{PeerConnections, full};
 use novacron_raft::{Peer, RaftStore};
 use novacron_store::{Store, object};
 
-use super::Member;
+use crate::Member;
 
 /// The endpoint for lease renewals.
 pub const LEASE: &str = "/member/lease";
@@ -28,25 +28,32 @@ pub struct LeaseTransport(pub Arc<Member>);
 impl LeaseClient for LeaseTransport {
     async fn renew(&self) -> RenewResponse {
         let Ok(store) = self.0.store() else { return RenewResponse::Refused };
-        let (links, own) = (&self.0.around.links, self.0.name.as_str());
-        self.0.leases.renew(store, |peer| async move { ask(links, &peer, own).await }).await
+        let (connections, node) = (&self.0.peers.connections, self.0.name.as_str());
+        self.0
+            .leases
+            .renew(store, |peer| async move { request_renewal(connections, &peer, node).await })
+            .await
     }
 }
 
-/// Asks a member to renew the lease of node `own`.
-pub async fn ask(links: &PeerConnections, peer: &Peer, own: &str) -> Option<LeaseResponse> {
+/// Asks a member to renew the lease of node `node`.
+pub async fn request_renewal(
+    connections: &PeerConnections,
+    peer: &Peer,
+    node: &str,
+) -> Option<LeaseResponse> {
     let uri = format!("https://{}{LEASE}", member_name(peer.number));
-    let request = Request::post(uri).body(full(own.to_owned())).ok()?;
-    let answer = links.request(peer, request).await.ok()?;
-    let body = Limited::new(answer.into_body(), BYTES_MAX).collect().await.ok()?;
+    let request = Request::post(uri).body(full(node.to_owned())).ok()?;
+    let response = connections.request(peer, request).await.ok()?;
+    let body = Limited::new(response.into_body(), BYTES_MAX).collect().await.ok()?;
     // A plain-text error does not parse, and counts as no response.
     serde_json::from_slice(&body.to_bytes()).ok()
 }
 
 /// The node named in the request, if it belongs to the member number in the caller's certificate.
-pub async fn asking(store: &RaftStore, number: u64, body: Incoming) -> Option<String> {
+pub async fn requesting_node(store: &RaftStore, number: u64, body: Incoming) -> Option<String> {
     let name = Limited::new(body, BYTES_MAX).collect().await.ok()?.to_bytes();
     let name = std::str::from_utf8(&name).ok()?;
-    let member = object::get::<Listed>(&store.snapshot(), None, name).ok()??;
+    let member = object::get::<MemberKind>(&store.snapshot(), None, name).ok()??;
     (member.spec.number == number).then(|| name.to_owned())
 }

@@ -5,9 +5,10 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Context, Result, bail};
-use novacron_model::{DataKey, Keyring};
+use novacron_model::{DataKey, Error, Keyring, Result};
 use novacron_raft::backup_retention::write_whole;
+
+use crate::error::{Context, internal};
 
 const NAME: &str = "data.key";
 
@@ -26,27 +27,29 @@ impl KeyFile {
         let shown = path.display();
         if !path.exists() {
             if data.join("store").exists() {
-                bail!(
+                return Err(Error::internal(format!(
                     "{shown} is missing, but the existing store needs it to decrypt secrets; \
                      `novacron state restore` restores both from a backup"
-                );
+                )));
             }
             let mut key = [0; 32];
-            File::open("/dev/urandom")?.read_exact(&mut key)?;
-            write(data, &key)?;
+            File::open("/dev/urandom")
+                .and_then(|mut file| file.read_exact(&mut key))
+                .map_err(internal)?;
+            write(data, &key).map_err(internal)?;
         }
         let bytes = fs::read(&path).with_context(|| format!("cannot read {shown}"))?;
         let Some(ring) = Keyring::from_bytes(&bytes) else {
-            bail!(
+            return Err(Error::internal(format!(
                 "{shown} is damaged: it must have 32 bytes for each key; \
                  `novacron state restore` restores it from a backup"
-            );
+            )));
         };
         Ok(Self { ring, data: Mutex::new(data.to_owned()) })
     }
 
     /// Stores the keys of the cluster that this node is joining.
-    pub fn adopt(data: &Path, ring: &Keyring) -> io::Result<()> {
+    pub fn install(data: &Path, ring: &Keyring) -> io::Result<()> {
         write(data, &ring.to_bytes())
     }
 
@@ -70,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_stay_and_their_loss_is_told() {
+    fn keys_persist_and_a_damaged_or_missing_file_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let (open, path) = (|| KeyFile::open(dir.path()), dir.path().join(NAME));
         let first = open().unwrap().ring.to_bytes();

@@ -14,38 +14,38 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a removed member waits to be taken out of the Raft voters.
 const VOTE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Cancels `end` once this node has been removed and is no longer a voter. The wait lets a removed
-/// leader hand over leadership first.
-pub async fn stop_when_removed(store: Arc<RaftStore>, name: String, end: CancellationToken) {
-    let mut watch = follow(&store);
+/// Cancels `shutdown` once this node has been removed and is no longer a voter. The wait lets a
+/// removed leader hand over leadership first.
+pub async fn stop_when_removed(store: Arc<RaftStore>, name: String, shutdown: CancellationToken) {
+    let mut watch = watch_members(&store);
     loop {
-        let gone =
-            object::get::<Member>(&store.snapshot(), None, &name).is_ok_and(|own| own.is_none());
-        if gone {
-            let rid = tokio::time::timeout(VOTE_TIMEOUT, rid_of_vote(&store));
+        let removed = object::get::<Member>(&store.snapshot(), None, &name)
+            .is_ok_and(|member| member.is_none());
+        if removed {
+            let demoted = tokio::time::timeout(VOTE_TIMEOUT, wait_until_not_voter(&store));
             // The other members may be unreachable, so the wait has a timeout.
-            let _ = end.run_until_cancelled(rid).await;
+            let _ = shutdown.run_until_cancelled(demoted).await;
             error!(
                 "stopping: this node was removed from its cluster; reuse needs a new --data-dir"
             );
-            end.cancel();
+            shutdown.cancel();
             return;
         }
-        match end.run_until_cancelled(watch.next()).await {
+        match shutdown.run_until_cancelled(watch.next()).await {
             None | Some(None) => return,
             Some(Some(Ok(_))) => {}
-            Some(Some(Err(_))) => watch = follow(&store),
+            Some(Some(Err(_))) => watch = watch_members(&store),
         }
     }
 }
 
-async fn rid_of_vote(store: &RaftStore) {
+async fn wait_until_not_voter(store: &RaftStore) {
     while store.known_voters().contains(&store.number()) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn follow(store: &RaftStore) -> novacron_store::Watch {
+fn watch_members(store: &RaftStore) -> novacron_store::Watch {
     let prefix = novacron_store::Selection::Prefix("member/".to_owned());
     store.watch(prefix, store.snapshot().revision())
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use novacron_model::Result;
 use novacron_pki::Identity;
 use novacron_raft::transport::{self, Handler};
 use tokio::net::TcpListener;
@@ -11,8 +11,9 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::address;
-use crate::config::Config;
+use crate::ClusterConfig;
+use crate::address;
+use crate::error::{Context, internal};
 
 pub struct Port {
     listen: SocketAddr,
@@ -20,20 +21,20 @@ pub struct Port {
     /// The advertised address, once the port is open.
     open: Mutex<Option<String>>,
     /// Stops serving other members. Cancelled after everything that depends on them has stopped.
-    pub end: CancellationToken,
+    pub stop: CancellationToken,
 }
 
 impl Port {
-    pub fn new(config: &Config) -> Self {
-        let (listen, advertise) = (config.cluster.listen, config.cluster.advertise.clone());
-        Self { listen, advertise, open: Mutex::new(None), end: CancellationToken::new() }
+    pub fn new(config: &ClusterConfig) -> Self {
+        let (listen, advertise) = (config.listen, config.advertise.clone());
+        Self { listen, advertise, open: Mutex::new(None), stop: CancellationToken::new() }
     }
 
     /// Opens the port if necessary. Returns the advertised address and whether this call opened it.
     pub async fn open(
         &self,
         identity: &Identity,
-        door: Arc<dyn Handler>,
+        handler: Arc<dyn Handler>,
     ) -> Result<(String, bool)> {
         let mut open = self.open.lock().await;
         if let Some(address) = &*open {
@@ -45,9 +46,9 @@ impl Port {
                 self.listen
             )
         })?;
-        let bound = listener.local_addr()?;
+        let bound = listener.local_addr().map_err(internal)?;
         let address = address::advertised(self.advertise.as_deref(), bound)?;
-        tokio::spawn(transport::serve(listener, identity.server()?, door, self.end.clone()));
+        tokio::spawn(transport::serve(listener, identity.server()?, handler, self.stop.clone()));
         info!(%bound, %address, "listening for other nodes");
         *open = Some(address.clone());
         Ok((address, true))

@@ -6,15 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
-use novacron_agent::AgentHandle;
-use novacron_api::{Cluster, ForMembers, Invite};
-use novacron_model::{ClusterView, Error, JoinString, Member as Listed, Name, key};
+use novacron_api::{Cluster, Invite};
+use novacron_model::{ClusterView, Error, JoinString, Member as MemberKind, Name, Result, key};
 use novacron_pki::{Identity, MemberKey};
 use novacron_raft::RaftStore;
 use novacron_raft::transport::{Body, Caller, Handler, PeerConnections, refuse};
@@ -24,79 +22,78 @@ use rustls::pki_types::pem::PemObject;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::warn;
 
-use super::images::IMAGES;
-use super::messages::{CERTIFICATE, CLUSTER, Contact, Credentials, KEYS, to_bytes, to_text};
-use super::peers::PeerDirectory;
-use super::port::Port;
-use super::services::{PeerCaller, PeerServices};
-use super::uplink::{Guests, Uplink};
-use super::{CERT_RENEWAL_INTERVAL, Membership, joining, keys, membership};
-use crate::config::Config;
-use crate::nodes::AgentDeps;
+use crate::AgentDeps;
+use crate::ClusterConfig;
+use crate::error::Context;
+use crate::member::CERT_RENEWAL_INTERVAL;
+use crate::messages::{
+    CERTIFICATE, CLUSTER, Contact, Credentials, KEYS, decode_base64, encode_base64,
+};
+use crate::peer_services::{PeerCaller, PeerServices};
+use crate::peers::PeerDirectory;
+use crate::port::Port;
+use crate::uplink::{GuestLister, Uplink};
+use crate::{Membership, joining, keys, membership};
 
 /// Delay before retrying a failed request to a voter.
-const AGAIN: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How long to wait for an unknown caller to appear in the local state. The patch that lists it may
 /// still be in transit.
-const NEWS: Duration = Duration::from_secs(3);
+const UNKNOWN_CALLER_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// This node as a cluster member without a replica.
 pub struct Worker {
     data: PathBuf,
     number: u64,
     key: MemberKey,
     identity: Identity,
-    pub around: Arc<PeerDirectory>,
-    inside: PeerServices,
+    pub peers: Arc<PeerDirectory>,
+    pub peer_services: PeerServices,
     port: Port,
     pub uplink: Arc<Uplink>,
 }
 
 impl Worker {
     pub fn open(
-        config: &Config,
+        config: &ClusterConfig,
         data: &Path,
         membership: &Membership,
-        guests: Guests,
+        guests: GuestLister,
     ) -> Result<Arc<Self>> {
-        let credentials = stored(data)?;
+        let credentials = read_credentials(data)?;
         let key = MemberKey::load_or_create(&membership::key_file(data))?;
-        let identity = identify(&credentials, &key)?;
-        let links = Arc::new(PeerConnections::new(identity.client()?));
-        let (name, address) = (membership.name.clone(), joining::own_address(config)?);
-        let uplink = Uplink::new(name, address, guests, links.clone());
-        uplink.know(&credentials.copies, membership.number);
+        let identity = tls_identity(&credentials, &key)?;
+        let connections = Arc::new(PeerConnections::new(identity.client()?));
+        let (name, address) = (membership.name.clone(), joining::advertised_address(config)?);
+        let uplink = Uplink::new(name, address, guests, connections.clone());
+        uplink.set_replicas(&credentials.replicas, membership.number);
         Ok(Arc::new(Self {
             data: data.to_owned(),
             number: membership.number,
             key,
             identity,
-            around: PeerDirectory::new(links),
-            inside: PeerServices::default(),
+            peers: PeerDirectory::new(connections),
+            peer_services: PeerServices::default(),
             port: Port::new(config),
             uplink: Arc::new(uplink),
         }))
     }
 
     pub async fn listen(self: &Arc<Self>) -> Result<()> {
-        let door = Arc::new(WorkerRpcHandler { worker: self.clone() });
-        self.port.open(&self.identity, door).await.map(drop)
+        let handler = Arc::new(WorkerRpcHandler { worker: self.clone() });
+        self.port.open(&self.identity, handler).await.map(drop)
     }
 
     /// Stops serving other members.
     pub fn close(&self) {
-        self.port.end.cancel();
-    }
-
-    pub fn serve(&self, api: ForMembers, agent: AgentHandle) {
-        self.inside.serve_api(api);
-        self.inside.serve_agent(agent);
+        self.port.stop.cancel();
     }
 
     pub fn agent_deps(&self) -> AgentDeps {
         AgentDeps {
             node: self.uplink.node.clone(),
-            neighbours: self.around.clone(),
+            neighbours: self.peers.clone(),
             lessor: self.uplink.clone(),
             secrets: self.uplink.clone(),
         }
@@ -104,26 +101,26 @@ impl Worker {
 
     /// Keeps the worker's certificate and list of replicas up to date. Returns once the node has
     /// been promoted and its data directory is that of a replica.
-    pub async fn keep(&self, store: &dyn Store) {
+    pub async fn run_until_promoted(&self, store: &dyn Store) {
         let (mut known, mut due) = (None, Instant::now());
         loop {
-            let at = store.snapshot();
-            let members = Selection::Prefix(key::prefix::<Listed>(None));
-            let mut changes = store.watch(members, at.revision());
-            let now = copies(&at);
-            if known.as_ref() != Some(&now) {
+            let state = store.snapshot();
+            let members = Selection::Prefix(key::prefix::<MemberKind>(None));
+            let mut changes = store.watch(members, state.revision());
+            let current = listed_replicas(&state);
+            if known.as_ref() != Some(&current) {
                 if let Err(error) = self.renew().await {
                     warn!(%error, "the node's certificate was not renewed");
-                    sleep(AGAIN).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 }
-                (known, due) = (Some(now), Instant::now() + CERT_RENEWAL_INTERVAL);
+                (known, due) = (Some(current), Instant::now() + CERT_RENEWAL_INTERVAL);
             }
-            let own = self.around.member(self.number);
-            if own.is_some_and(|own| own.spec.replica && own.spec.role.may_vote()) {
-                let Err(error) = self.take_keys().await else { return };
+            let listed = self.peers.member(self.number);
+            if listed.is_some_and(|listed| listed.spec.replica && listed.spec.role.may_vote()) {
+                let Err(error) = self.promote().await else { return };
                 warn!(%error, "failed to fetch the cluster's keys for promotion to voter");
-                due = Instant::now() + AGAIN;
+                due = Instant::now() + RETRY_DELAY;
             }
             tokio::select! {
                 () = sleep_until(due) => known = None,
@@ -134,18 +131,18 @@ impl Worker {
 
     /// Fetches and stores the cluster's keys. The membership is written last, so a node that
     /// crashes earlier starts as a worker and retries.
-    async fn take_keys(&self) -> Result<()> {
-        let keys = self.uplink.ask(KEYS, &()).await?;
-        keys::adopt(&self.data, &stored(&self.data)?.ca, &keys)?;
+    async fn promote(&self) -> Result<()> {
+        let keys = self.uplink.call(KEYS, &()).await?;
+        keys::install(&self.data, &read_credentials(&self.data)?.ca, &keys)?;
         let name = self.uplink.node.clone();
         Membership { name, number: self.number, worker: false }.write(&self.data)
     }
 
     async fn renew(&self) -> Result<()> {
-        let key = to_text(self.key.public().as_bytes());
-        let credentials: Credentials = self.uplink.ask(CERTIFICATE, &key).await?;
+        let key = encode_base64(self.key.public().as_bytes());
+        let credentials: Credentials = self.uplink.call(CERTIFICATE, &key).await?;
         self.identity.renew(&self.key, certificate(&credentials)?)?;
-        self.uplink.know(&credentials.copies, 0);
+        self.uplink.set_replicas(&credentials.replicas, 0);
         membership::write(&membership::credentials_file(&self.data), &credentials)
     }
 }
@@ -154,46 +151,47 @@ impl Worker {
 pub async fn join_as_worker(
     data: &Path,
     name: Name,
-    own: String,
+    address: String,
     token: &JoinString,
 ) -> Result<Uplink> {
-    let admission = joining::ask(own.clone(), data, name.clone(), token).await?;
+    let admission = joining::request_admission(address.clone(), data, name.clone(), token).await?;
     let credentials = admission.worker.context("the join token is not a worker token")?;
     let key = MemberKey::load_or_create(&membership::key_file(data))?;
-    let links = Arc::new(PeerConnections::new(identify(&credentials, &key)?.client()?));
-    let uplink = Uplink::new(name, own, Box::new(Vec::<String>::new), links);
-    uplink.know(&credentials.copies, admission.number);
+    let connections = Arc::new(PeerConnections::new(tls_identity(&credentials, &key)?.client()?));
+    let uplink = Uplink::new(name, address, Box::new(Vec::<String>::new), connections);
+    uplink.set_replicas(&credentials.replicas, admission.number);
     Ok(uplink)
 }
 
-fn stored(data: &Path) -> Result<Credentials> {
+fn read_credentials(data: &Path) -> Result<Credentials> {
     let file = membership::credentials_file(data);
     membership::read(&file)?
         .with_context(|| format!("{} is missing: join the cluster again", file.display()))
 }
 
 /// Builds the node's TLS identity from its credentials.
-fn identify(credentials: &Credentials, key: &MemberKey) -> Result<Identity> {
+fn tls_identity(credentials: &Credentials, key: &MemberKey) -> Result<Identity> {
     let ca = CertificateDer::from_pem_slice(credentials.ca.as_bytes());
     let ca = ca.context("the certificate of the cluster's CA is damaged")?;
-    Ok(Identity::new(ca, key, certificate(credentials)?)?)
+    Identity::new(ca, key, certificate(credentials)?)
 }
 
 fn certificate(credentials: &Credentials) -> Result<CertificateDer<'static>> {
-    let der = to_bytes(&credentials.certificate).context("the node's certificate is damaged")?;
+    let der =
+        decode_base64(&credentials.certificate).context("the node's certificate is damaged")?;
     Ok(CertificateDer::from(der))
 }
 
 /// The replicas listed in this node's view of the state.
-fn copies(at: &Snapshot) -> Vec<Contact> {
-    let members = object::list::<Listed>(at, None).into_iter();
-    let copies = members.filter(|member| member.spec.replica);
-    copies
+fn listed_replicas(state: &Snapshot) -> Vec<Contact> {
+    let members = object::list::<MemberKind>(state, None).into_iter();
+    let replicas = members.filter(|member| member.spec.replica);
+    replicas
         .map(|member| Contact { number: member.spec.number, address: member.spec.address })
         .collect()
 }
 
-/// The RPC handler of a worker's cluster port, which serves its API, its agent and its images.
+/// The RPC handler of a worker's cluster port, which serves its API, its agent and its routes.
 struct WorkerRpcHandler {
     worker: Arc<Worker>,
 }
@@ -206,18 +204,20 @@ impl Handler for WorkerRpcHandler {
     ) -> BoxFuture<'static, Response<Body>> {
         async move {
             let known = match caller {
-                Caller::Member(number) => timeout(NEWS, self.peer_caller(number)).await.ok(),
+                Caller::Member(number) => {
+                    timeout(UNKNOWN_CALLER_TIMEOUT, self.peer_caller(number)).await.ok()
+                }
                 Caller::Stranger => None,
             };
-            let Some(visitor) = known else {
+            let Some(peer) = known else {
                 return refuse(StatusCode::FORBIDDEN, "this node does not know the calling member");
             };
-            match (request.method(), request.uri().path()) {
-                (&Method::CONNECT, _) => self.worker.inside.tunnel(visitor, request),
-                (&Method::GET, path) if path.starts_with(IMAGES) => {
-                    self.worker.inside.image(path.trim_start_matches(IMAGES)).await
-                }
-                _ => refuse(StatusCode::NOT_FOUND, "no such endpoint"),
+            if request.method() == Method::CONNECT {
+                return self.worker.peer_services.tunnel(peer, request);
+            }
+            match self.worker.peer_services.find_route(&request) {
+                Some(route) => route.handle(peer, request.into_body()).await,
+                None => refuse(StatusCode::NOT_FOUND, "no such endpoint"),
             }
         }
         .boxed()
@@ -232,7 +232,7 @@ impl WorkerRpcHandler {
     /// Waits until the member with this number appears in the local state.
     async fn peer_caller(&self, number: u64) -> PeerCaller {
         loop {
-            if let Some(member) = self.worker.around.member(number) {
+            if let Some(member) = self.worker.peers.member(number) {
                 let node = Name::new(member.name()).ok();
                 return PeerCaller { node, replica: member.spec.replica };
             }
@@ -247,11 +247,11 @@ pub struct WorkerClusterApi(pub Arc<Uplink>);
 #[async_trait]
 impl Cluster for WorkerClusterApi {
     async fn view(&self) -> ClusterView {
-        let seen = self.0.ask(CLUSTER, &()).await;
-        seen.unwrap_or_else(|_| ClusterView::of(None, 0, Vec::new()))
+        let view = self.0.call(CLUSTER, &()).await;
+        view.unwrap_or_else(|_| ClusterView::of(None, 0, Vec::new()))
     }
 
-    async fn invite(&self, _loopback: bool) -> novacron_model::Result<Invite> {
+    async fn invite(&self, _loopback: bool) -> Result<Invite> {
         Err(Error::unsupported("a worker cannot issue join tokens")
             .hint("run `novacron cluster token create` on a voter"))
     }

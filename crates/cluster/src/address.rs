@@ -2,20 +2,23 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-use anyhow::Result;
+use novacron_model::Result;
 
-/// The advertised address: `given`, with the bound port if it has none; otherwise the bound
+/// The advertised address: `configured`, with the bound port if it has none; otherwise the bound
 /// address; or, if that is a wildcard, the source address of the default route.
-pub fn advertised(given: Option<&str>, bound: SocketAddr) -> Result<String> {
-    let Some(given) = given else {
+pub fn advertised(configured: Option<&str>, bound: SocketAddr) -> Result<String> {
+    let Some(configured) = configured else {
         let ip = if bound.ip().is_unspecified() { default_route() } else { bound.ip() };
         return Ok(SocketAddr::new(ip, bound.port()).to_string());
     };
-    if let Ok(ip) = given.parse::<IpAddr>() {
+    if let Ok(ip) = configured.parse::<IpAddr>() {
         return Ok(SocketAddr::new(ip, bound.port()).to_string());
     }
-    let address =
-        if given.contains(':') { given.to_owned() } else { format!("{given}:{}", bound.port()) };
+    let address = if configured.contains(':') {
+        configured.to_owned()
+    } else {
+        format!("{configured}:{}", bound.port())
+    };
     novacron_model::cluster::member::check_address("advertise", &address)?;
     Ok(address)
 }
@@ -42,19 +45,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_given_goes_before_what_was_bound() {
+    fn configured_address_overrides_the_bound_address() {
         let bound: SocketAddr = "10.0.0.7:7601".parse().unwrap();
-        let told = |given| advertised(given, bound).unwrap();
-        assert_eq!(told(None), "10.0.0.7:7601");
-        assert_eq!(told(Some("10.9.9.9")), "10.9.9.9:7601");
-        assert_eq!(told(Some("fd00::1")), "[fd00::1]:7601");
-        assert_eq!(told(Some("node-a.example:9000")), "node-a.example:9000");
-        assert_eq!(told(Some("node-a.example")), "node-a.example:7601");
+        let address = |configured| advertised(configured, bound).unwrap();
+        assert_eq!(address(None), "10.0.0.7:7601");
+        assert_eq!(address(Some("10.9.9.9")), "10.9.9.9:7601");
+        assert_eq!(address(Some("fd00::1")), "[fd00::1]:7601");
+        assert_eq!(address(Some("node-a.example:9000")), "node-a.example:9000");
+        assert_eq!(address(Some("node-a.example")), "node-a.example:7601");
         assert!(advertised(Some("no host:1"), bound).is_err());
     }
 
     #[test]
-    fn loopback_is_known_in_every_form() {
+    fn loopback_is_recognized_in_every_form() {
         for address in ["127.0.0.1:7601", "localhost:7601", "[::1]:7601", "127.8.8.8:1"] {
             assert!(is_loopback(address), "{address}");
         }

@@ -29,36 +29,39 @@ use tokio_util::io::StreamReader;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::leases;
-use super::messages::{COMMIT, Contact, FOLLOW, Follow, SECRET, Unseal, WorkerRequest, Write};
+use crate::leases;
+use crate::messages::{
+    COMMIT, CommitRequest, Contact, DecryptRequest, FOLLOW, FollowRequest, SECRET, WorkerRequest,
+};
 
 /// Delay before trying the next replica.
-const MOMENT: Duration = Duration::from_millis(10);
+const FAILOVER_DELAY: Duration = Duration::from_millis(10);
 /// Delay before trying all replicas again.
-const PAUSE: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// A replica that is silent for this long is down or partitioned. All replicas are silent during a
 /// leader election.
-const SILENCE: Duration = Duration::from_secs(6);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a transaction waits for a replica to accept it.
-const SEARCH: Duration = Duration::from_secs(10);
+const COMMIT_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the replica may take to respond.
-const TIMEOUT: Duration = Duration::from_secs(20);
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Maximum patch size. The first patch contains all the state that a node sees.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 
 /// Returns the UIDs of guests that may currently be running on this node.
-pub type Guests = Box<dyn Fn() -> Vec<String> + Send + Sync>;
+pub type GuestLister = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
+/// A worker's client for the replicas: state stream, commits, leases, secrets and API tunnels.
 pub struct Uplink {
     pub node: Name,
     /// This node's advertised address.
     pub address: String,
     /// Sent with each new stream. The replica checks who owns these guests, because in its state
     /// they may belong to other nodes.
-    guests: Guests,
-    links: Arc<PeerConnections>,
-    copies: Mutex<Replicas>,
+    guests: GuestLister,
+    connections: Arc<PeerConnections>,
+    replicas: Mutex<Replicas>,
     /// Cancelled when this node is removed from the cluster.
     pub removed: CancellationToken,
 }
@@ -71,11 +74,11 @@ struct Replicas {
     /// The leader's member number, if known.
     leader: Option<u64>,
     /// Round-robin counter for lease requests while the leader is unknown.
-    tried: usize,
+    next_index: usize,
 }
 
 impl Replicas {
-    fn turn(&mut self) {
+    fn rotate(&mut self) {
         if !self.known.is_empty() {
             self.known.rotate_left(1);
         }
@@ -83,44 +86,49 @@ impl Replicas {
 
     /// The replica to ask for a lease: the leader if known, otherwise each in turn. The leader is
     /// forgotten until a response confirms it again.
-    fn lease_client(&mut self) -> Option<Peer> {
+    fn lease_target(&mut self) -> Option<Peer> {
         let leader = self.leader.take();
         let known = self.known.iter().find(|peer| Some(peer.number) == leader);
         if known.is_some() {
             return known.cloned();
         }
-        self.tried += 1;
-        self.known.get(self.tried % self.known.len().max(1)).cloned()
+        self.next_index += 1;
+        self.known.get(self.next_index % self.known.len().max(1)).cloned()
     }
 }
 
 impl Uplink {
-    pub fn new(node: Name, address: String, guests: Guests, links: Arc<PeerConnections>) -> Self {
-        let (copies, removed) = (Mutex::default(), CancellationToken::new());
-        Self { node, address, guests, links, copies, removed }
+    pub fn new(
+        node: Name,
+        address: String,
+        guests: GuestLister,
+        connections: Arc<PeerConnections>,
+    ) -> Self {
+        let (replicas, removed) = (Mutex::default(), CancellationToken::new());
+        Self { node, address, guests, connections, replicas, removed }
     }
 
     /// Replaces the list of replicas. Workers with different numbers start with different replicas.
-    pub fn know(&self, copies: &[Contact], number: u64) {
-        let mut known: VecDeque<Peer> = copies
+    pub(crate) fn set_replicas(&self, contacts: &[Contact], number: u64) {
+        let mut known: VecDeque<Peer> = contacts
             .iter()
             .map(|Contact { number, address }| Peer { number: *number, address: address.clone() })
             .collect();
-        let mut copies = self.lock();
-        let first = copies.known.front().map(|peer| peer.number);
+        let mut replicas = self.lock();
+        let first = replicas.known.front().map(|peer| peer.number);
         let start = match known.iter().position(|peer| Some(peer.number) == first) {
             Some(start) => start,
             None => usize::try_from(number).unwrap_or(0) % known.len().max(1),
         };
         known.rotate_left(start);
-        copies.known = known;
+        replicas.known = known;
     }
 
     fn lock(&self) -> MutexGuard<'_, Replicas> {
-        self.copies.lock().unwrap_or_else(PoisonError::into_inner)
+        self.replicas.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn first(&self) -> Option<Peer> {
+    fn current_replica(&self) -> Option<Peer> {
         self.lock().known.front().cloned()
     }
 
@@ -128,60 +136,72 @@ impl Uplink {
         &self,
         peer: &Peer,
         path: &str,
-        what: &impl Serialize,
+        payload: &impl Serialize,
     ) -> std::result::Result<Response<Incoming>, CallError> {
         let not_sent = |error: &dyn std::fmt::Display| CallError::NotSent(error.to_string());
-        let asked = WorkerRequest { node: self.node.clone(), what };
-        let body = serde_json::to_vec(&asked).map_err(|error| not_sent(&error))?;
+        let envelope = WorkerRequest { node: self.node.clone(), payload };
+        let body = serde_json::to_vec(&envelope).map_err(|error| not_sent(&error))?;
         let request = Request::post(format!("https://{}{path}", member_name(peer.number)));
         let request = request.body(full(body)).map_err(|error| not_sent(&error))?;
-        let answer = self.links.request(peer, request).await?;
-        let status = answer.status();
+        let response = self.connections.request(peer, request).await?;
+        let status = response.status();
         if status.is_success() {
-            return Ok(answer);
+            return Ok(response);
         }
-        let why = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
-        let why = why.map_or_else(|_| status.to_string(), |why| text(&why.to_bytes()));
+        let reason = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+        let reason =
+            reason.map_or_else(|_| status.to_string(), |reason| lossy_utf8(&reason.to_bytes()));
         if status == StatusCode::GONE {
             self.removed.cancel();
         }
         // An error response means that the request had no effect.
-        Err(CallError::NotSent(why))
+        Err(CallError::NotSent(reason))
     }
 
     /// Sends a request to the replica in use.
-    pub async fn ask<T: DeserializeOwned>(&self, path: &str, what: &impl Serialize) -> Result<T> {
-        let silent =
-            |why: &dyn std::fmt::Display| Error::unavailable(format!("no replica responds: {why}"));
-        let peer = self.first().ok_or_else(|| silent(&"none is known"))?;
-        let asked = async {
-            let answer = self.post(&peer, path, what).await.map_err(|error| silent(&error))?;
-            let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
-            let body = body.map_err(|error| silent(&error))?.to_bytes();
-            serde_json::from_slice(&body).map_err(|error| silent(&error))
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        payload: &impl Serialize,
+    ) -> Result<T> {
+        let unavailable = |reason: &dyn std::fmt::Display| {
+            Error::unavailable(format!("no replica responds: {reason}"))
         };
-        timeout(TIMEOUT, asked).await.map_err(|_| silent(&"request timed out"))?
+        let peer = self.current_replica().ok_or_else(|| unavailable(&"none is known"))?;
+        let exchange = async {
+            let response =
+                self.post(&peer, path, payload).await.map_err(|error| unavailable(&error))?;
+            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+            let body = body.map_err(|error| unavailable(&error))?.to_bytes();
+            serde_json::from_slice(&body).map_err(|error| unavailable(&error))
+        };
+        timeout(REQUEST_TIMEOUT, exchange).await.map_err(|_| unavailable(&"request timed out"))?
     }
 
     /// Streams patches from `peer` until it goes silent.
-    async fn begin(
+    async fn stream_from(
         &self,
         peer: &Peer,
         known: &ViewVersion,
     ) -> std::result::Result<BoxStream<'static, Patch>, CallError> {
         let (address, guests) = (self.address.clone(), (self.guests)());
-        let follow = Follow { address, known: known.clone(), guests, knows: version::KNOWN };
-        let late = |_| CallError::NotSent(format!("{peer} did not respond in time"));
-        let answer = timeout(SILENCE, self.post(peer, FOLLOW, &follow)).await.map_err(late)??;
+        let follow =
+            FollowRequest { address, known: known.clone(), guests, max_version: version::KNOWN };
+        let timed_out = |_| CallError::NotSent(format!("{peer} did not respond in time"));
+        let response =
+            timeout(IDLE_TIMEOUT, self.post(peer, FOLLOW, &follow)).await.map_err(timed_out)??;
         let body = StreamReader::new(
-            answer.into_body().into_data_stream().map(|piece| piece.map_err(std::io::Error::other)),
+            response
+                .into_body()
+                .into_data_stream()
+                .map(|chunk| chunk.map_err(std::io::Error::other)),
         );
         let codec = LengthDelimitedCodec::builder().max_frame_length(FRAME_BYTES_MAX).new_codec();
         let frames = FramedRead::new(body, codec);
         let patches = futures::stream::unfold(frames, async |mut frames| {
             loop {
                 // A broken, late or missing frame all end the stream.
-                let frame = timeout(SILENCE, frames.next()).await.ok()??.ok()?;
+                let frame = timeout(IDLE_TIMEOUT, frames.next()).await.ok()??.ok()?;
                 if !frame.is_empty() {
                     let patch = serde_json::from_slice(&frame).ok()?;
                     return Some((patch, frames));
@@ -191,43 +211,43 @@ impl Uplink {
         Ok(patches.boxed())
     }
 
-    async fn find(&self, known: ViewVersion) -> BoxStream<'static, Patch> {
+    async fn open_stream(&self, known: ViewVersion) -> BoxStream<'static, Patch> {
         loop {
             let count = self.lock().known.len();
             for _ in 0..count {
-                let Some(peer) = self.first() else { break };
-                match self.begin(&peer, &known).await {
+                let Some(peer) = self.current_replica() else { break };
+                match self.stream_from(&peer, &known).await {
                     Ok(patches) => {
                         info!(%peer, "following the state of this replica");
                         return patches;
                     }
                     Err(error) => debug!(%peer, %error, "cannot follow this replica"),
                 }
-                self.lock().turn();
+                self.lock().rotate();
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     async fn write(&self, since: Revision, txn: Txn) -> Committed {
-        let deadline = Instant::now() + SEARCH;
-        let write = Write { since, txn };
+        let deadline = Instant::now() + COMMIT_RETRY_TIMEOUT;
+        let write = CommitRequest { since, txn };
         let outcome = loop {
-            let outcome = match self.first() {
+            let outcome = match self.current_replica() {
                 Some(peer) => {
-                    timeout(TIMEOUT, self.write_to(&peer, &write)).await.unwrap_or_else(|_| {
-                        Err(CallError::NoAnswer(format!("{peer} did not respond in time")))
-                    })
+                    timeout(REQUEST_TIMEOUT, self.write_to(&peer, &write)).await.unwrap_or_else(
+                        |_| Err(CallError::NoAnswer(format!("{peer} did not respond in time"))),
+                    )
                 }
                 None => Err(CallError::NotSent("no replica is known".to_owned())),
             };
             match outcome {
                 Ok(committed) => return committed,
-                Err(CallError::NoAnswer(why)) => break CommitError::Unknown(why),
+                Err(CallError::NoAnswer(reason)) => break CommitError::Unknown(reason),
                 Err(CallError::NotSent(_)) if Instant::now() > deadline => {
                     break CommitError::NoLeader;
                 }
-                Err(CallError::NotSent(_)) => sleep(PAUSE).await,
+                Err(CallError::NotSent(_)) => sleep(RETRY_DELAY).await,
             }
         };
         Committed { outcome: Err(outcome), revision: since }
@@ -236,17 +256,17 @@ impl Uplink {
     async fn write_to(
         &self,
         peer: &Peer,
-        write: &Write,
+        write: &CommitRequest,
     ) -> std::result::Result<Committed, CallError> {
         let broken = |error: &dyn std::fmt::Display| CallError::NoAnswer(error.to_string());
-        let answer = self.post(peer, COMMIT, write).await?;
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
+        let response = self.post(peer, COMMIT, write).await?;
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| broken(&error))?.to_bytes();
         serde_json::from_slice(&body).map_err(|error| broken(&error))
     }
 }
 
-fn text(bytes: &[u8]) -> String {
+fn lossy_utf8(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
@@ -255,10 +275,10 @@ impl ReplicaClient for Uplink {
         async move {
             if known.revision > 0 {
                 // The previous replica's stream has ended, so try the next one.
-                self.lock().turn();
-                sleep(MOMENT).await;
+                self.lock().rotate();
+                sleep(FAILOVER_DELAY).await;
             }
-            self.find(known).await
+            self.open_stream(known).await
         }
         .boxed()
     }
@@ -268,17 +288,18 @@ impl ReplicaClient for Uplink {
     }
 
     fn commit_timeout(&self) -> BoxFuture<'static, ()> {
-        sleep(TIMEOUT).boxed()
+        sleep(REQUEST_TIMEOUT).boxed()
     }
 }
 
 #[async_trait]
 impl LeaseClient for Uplink {
     async fn renew(&self) -> RenewResponse {
-        let Some(peer) = self.lock().lease_client() else { return RenewResponse::Refused };
-        let told = leases::ask(&self.links, &peer, self.node.as_str()).await;
-        let granted = told.as_ref().and_then(|told| told.granted);
-        self.lock().leader = granted.map(|_| peer.number).or(told.and_then(|told| told.leader));
+        let Some(peer) = self.lock().lease_target() else { return RenewResponse::Refused };
+        let response = leases::request_renewal(&self.connections, &peer, self.node.as_str()).await;
+        let granted = response.as_ref().and_then(|response| response.granted);
+        self.lock().leader =
+            granted.map(|_| peer.number).or(response.and_then(|response| response.leader));
         granted.map_or(RenewResponse::Refused, RenewResponse::Granted)
     }
 }
@@ -286,7 +307,7 @@ impl LeaseClient for Uplink {
 #[async_trait]
 impl Secrets for Uplink {
     async fn open(&self, vm: &Key, secret: &Secret) -> Result<String> {
-        self.ask(SECRET, &Unseal { vm: vm.clone(), secret: secret.clone() }).await
+        self.call(SECRET, &DecryptRequest { vm: vm.clone(), secret: secret.clone() }).await
     }
 }
 
@@ -294,13 +315,13 @@ impl Secrets for Uplink {
 impl Upstream for Uplink {
     async fn connect(&self) -> Result<Box<dyn gateway::Duplex>> {
         let known = self.lock().known.clone();
-        let mut why = Error::new(Code::Unavailable, "no replica is known");
+        let mut reason = Error::new(Code::Unavailable, "no replica is known");
         for peer in known {
-            match self.links.tunnel(&peer, Service::Api).await {
+            match self.connections.tunnel(&peer, Service::Api).await {
                 Ok(stream) => return Ok(Box::new(stream)),
-                Err(error) => why = Error::unavailable(error.to_string()),
+                Err(error) => reason = Error::unavailable(error.to_string()),
             }
         }
-        Err(why)
+        Err(reason)
     }
 }

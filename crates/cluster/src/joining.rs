@@ -1,0 +1,155 @@
+//! Joins a cluster: requests admission, persists the response, then applies it.
+//!
+//! ```text
+//!  member.key ─▶ RPC ─▶ admitted.json ─▶ old store aside, CA, data key ─▶ member.json
+//!                         │              └ on a worker: its certificate ─┘
+//!     created first,      │ commit point: the join completes at this start or the next
+//!     so that a repeated request gets the same response
+//! ```
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use http_body_util::{BodyExt, Limited};
+use hyper::Request;
+use novacron_model::cluster::join_string::JoinString;
+use novacron_model::{Error, Image, Kind, Name, Result, Vm, Volume};
+use novacron_pki::{ANY_MEMBER, MemberKey};
+use novacron_raft::transport::{connect_pinned, full};
+use novacron_raft::{Options, RaftStore};
+use novacron_store::Store;
+use tracing::info;
+
+use crate::ClusterConfig;
+use crate::error::{Context, internal, with_causes};
+use crate::messages::{Admission, JOIN, JoinRequest, encode_base64};
+use crate::{Membership, address, keys, membership};
+use crate::{files, identity};
+
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// Joins the cluster that the invitation names. Does nothing if this node has already joined, so
+/// that it can be restarted with the same command line.
+pub async fn join(config: &ClusterConfig, data: &Path, invitation: &JoinString) -> Result<()> {
+    if Membership::read(data)?.is_some() {
+        info!("this node has already joined a cluster; the join token is ignored");
+        return Ok(());
+    }
+    let name = config.name.clone().map_or_else(identity::node_name, Ok)?;
+    check_empty(data, &name).await?;
+    let admission = request_admission(advertised_address(config)?, data, name, invitation).await?;
+    membership::write(&admission_file(data), &admission)?;
+    finish_join(data)
+}
+
+/// Completes a join whose admission has been persisted, if there is one. Every step is idempotent.
+pub fn finish_join(data: &Path) -> Result<()> {
+    let Some(admission) = membership::read::<Admission>(&admission_file(data))? else {
+        return Ok(());
+    };
+    if Membership::read(data)?.is_none() {
+        files::move_aside(data, &["tls", "data.key", "history", "store"]).map_err(internal)?;
+        if let Some(keys) = &admission.keys {
+            keys::install(data, &admission.ca, keys)?;
+        }
+        if let Some(credentials) = &admission.worker {
+            membership::write(&membership::credentials_file(data), credentials)?;
+        }
+        let (name, worker) = (admission.name.clone(), admission.worker.is_some());
+        Membership { name, number: admission.number, worker }.write(data)?;
+    }
+    fs::remove_file(admission_file(data)).map_err(internal)?;
+    info!(name = %admission.name, number = admission.number, "joined the cluster");
+    Ok(())
+}
+
+fn admission_file(data: &Path) -> PathBuf {
+    membership::cluster_dir(data).join("admitted.json")
+}
+
+/// Refuses to join if the node holds VMs, volumes or images, or already belongs to a cluster.
+async fn check_empty(data: &Path, name: &Name) -> Result<()> {
+    let dir = data.join("store");
+    if !dir.exists() {
+        return Ok(());
+    }
+    let store = RaftStore::open(&dir, Options::default()).await.map_err(internal)?;
+    let state = store.snapshot();
+    let count = |kind: &str| {
+        let keys = novacron_control::object_keys(&state);
+        keys.iter().filter(|key| key.as_str().split('/').next() == Some(kind)).count()
+    };
+    let kinds = [(Vm::KIND, "VMs"), (Volume::KIND, "volumes"), (Image::KIND, "images")];
+    let counts = kinds.map(|(singular, plural)| (count(singular), singular, plural));
+    let has_peers = store.known_members().len() > 1;
+    store.shutdown().await;
+    if has_peers {
+        return Err(Error::conflict(format!(
+            "node \"{name}\" is already in a cluster; remove it there, or use a new --data-dir"
+        )));
+    }
+    let Some((count, singular, plural)) = counts.into_iter().find(|(count, ..)| *count > 0) else {
+        return Ok(());
+    };
+    let noun = if count == 1 { singular } else { plural };
+    Err(Error::conflict(format!(
+        "node \"{name}\" holds {count} {noun}; export them, or use a new --data-dir: only an empty \
+         node can join"
+    )))
+}
+
+/// Sends the join request. `data` holds the node's key, and `address` is its advertised address.
+pub async fn request_admission(
+    address: String,
+    data: &Path,
+    name: Name,
+    invitation: &JoinString,
+) -> Result<Admission> {
+    let key = MemberKey::load_or_create(&membership::key_file(data))?;
+    let request = JoinRequest {
+        secret: invitation.secret.clone(),
+        name,
+        address,
+        key: encode_base64(key.public().as_bytes()),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        remote: true,
+        max_version: novacron_store::version::KNOWN,
+    };
+    let cluster_address = &invitation.address;
+    let unreachable = || {
+        format!(
+            "the cluster at {cluster_address} cannot be reached, or does not match the join token"
+        )
+    };
+    let mut cluster =
+        connect_pinned(cluster_address, &invitation.fingerprint).await.with_context(unreachable)?;
+    let request = Request::post(format!("https://{ANY_MEMBER}{JOIN}"))
+        .body(full(serde_json::to_vec(&request).map_err(internal)?))
+        .map_err(internal)?;
+    let response = cluster.send_request(request).await.with_context(unreachable)?;
+    let status = response.status();
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+    let body = body
+        .map_err(|error| Error::unavailable(with_causes(&*error)))
+        .with_context(unreachable)?
+        .to_bytes();
+    if !status.is_success() {
+        return Err(Error::conflict(format!(
+            "the cluster rejected this node: {}",
+            String::from_utf8_lossy(&body)
+        )));
+    }
+    serde_json::from_slice(&body).context("cannot parse the cluster's response")
+}
+
+/// The node's advertised address. The port must be fixed, because the node is not listening yet.
+pub fn advertised_address(config: &ClusterConfig) -> Result<String> {
+    let listen: SocketAddr = config.listen;
+    if listen.port() == 0 {
+        return Err(Error::conflict(
+            "a joining node needs a fixed port: pass --cluster-listen ADDRESS:PORT",
+        ));
+    }
+    address::advertised(config.advertise.as_deref(), listen)
+}

@@ -1,0 +1,81 @@
+//! A node's place in its cluster: joining, membership, node-to-node RPC, and the supervision of the
+//! node's services.
+//!
+//! ```text
+//!  joining ─▶ membership ─┬─▶ Member: holds a replica and the cluster's keys
+//!                         └─▶ Worker: holds neither, until it is promoted
+//!  both:    peers ─▶ outgoing connections      port, peer_services, route ◀── incoming requests
+//!           service ─▶ starts, restarts and stops the node's background services
+//!  Member:  rpc, worker_rpc ◀── requests from members, joining nodes and workers
+//!           removal ─▶ shuts down once the member is removed
+//!           leases ─▶ node liveness, and the right to run HA guests
+//!           keys ─▶ distributes the cluster's keys
+//!           status ─▶ cluster status for the API
+//!  Worker:  uplink ─▶ the replicas, one of which feeds the worker's store
+//! ```
+//!
+//! A single node does not open the cluster port. The port opens with the first join token, with
+//! `--cluster-listen`, or when the cluster has other members.
+
+mod address;
+pub mod clock;
+mod error;
+pub mod files;
+pub mod identity;
+mod images;
+mod joining;
+mod key_file;
+mod keys;
+mod leases;
+mod member;
+mod membership;
+mod messages;
+mod peer_services;
+mod peers;
+mod port;
+mod registration;
+mod removal;
+pub mod route;
+mod rpc;
+pub mod service;
+mod status;
+mod uplink;
+mod worker;
+mod worker_rpc;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use novacron_agent::cluster::lease::LeaseClient;
+use novacron_agent::{PeerClient, Secrets};
+use novacron_model::Name;
+
+pub use joining::{finish_join, join};
+pub use member::Member;
+pub use membership::Membership;
+pub use peer_services::{PeerCaller, PeerServices};
+pub use peers::{NodeRouter, PeerDirectory};
+pub use registration::register_node;
+pub use removal::stop_when_removed;
+pub use status::ReplicaClusterApi;
+pub use uplink::Uplink;
+pub use worker::{Worker, WorkerClusterApi, join_as_worker};
+
+/// The settings that determine how a node appears in its cluster.
+#[derive(Debug, Clone)]
+pub struct ClusterConfig {
+    /// The node's name. Default: derived from the host name.
+    pub name: Option<Name>,
+    /// Listen address of the cluster port.
+    pub listen: SocketAddr,
+    /// `HOST` or `HOST:PORT`. Default: the source address of the default route.
+    pub advertise: Option<String>,
+}
+
+/// The cluster services that an agent depends on. Replicas and workers implement them differently.
+pub struct AgentDeps {
+    pub node: Name,
+    pub neighbours: Arc<dyn PeerClient>,
+    pub lessor: Arc<dyn LeaseClient>,
+    pub secrets: Arc<dyn Secrets>,
+}

@@ -1,0 +1,179 @@
+//! This node as a member that holds a replica: its TLS identity, keys and cluster port.
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use novacron_control::cluster::worker::WorkerPolicy;
+use novacron_leader::Leases;
+use novacron_model::cluster::member::MemberRole;
+use novacron_model::{Error, JoinToken, Keyring, Member as MemberKind, Name, Object, Result};
+use novacron_pki::{ANY_MEMBER, Authority, Identity, MemberKey, PublicKey, Purpose, member_name};
+use novacron_raft::transport::PeerConnections;
+use novacron_raft::{Options, RaftStore};
+use novacron_store::{Store, ViewServer, object};
+use tokio::sync::{Mutex, watch};
+use tracing::warn;
+
+use crate::clock::HostClocks;
+use crate::key_file::KeyFile;
+use crate::port::Port;
+use crate::{
+    AgentDeps, ClusterConfig, Membership, PeerDirectory, PeerServices, leases, membership, rpc,
+    worker_rpc,
+};
+
+/// Lifetime of a member's certificate.
+const CERT_LIFETIME: Duration = Duration::from_hours(30 * 24);
+/// Interval at which the certificate is renewed.
+pub const CERT_RENEWAL_INTERVAL: Duration = Duration::from_hours(10 * 24);
+
+/// This node as a cluster member that holds a replica of the state.
+pub struct Member {
+    pub name: Name,
+    pub number: u64,
+    pub(crate) authority: Authority,
+    identity: Identity,
+    key: MemberKey,
+    pub(crate) keys: Arc<KeyFile>,
+    pub peers: Arc<PeerDirectory>,
+    pub peer_services: PeerServices,
+    pub(crate) port: Port,
+    /// Serializes joins. Of concurrent joins planned on the same state, all but one would have to
+    /// be planned again.
+    pub(crate) join_lock: Mutex<()>,
+    store: OnceLock<Arc<RaftStore>>,
+    /// The partial views of the state that are streamed to workers.
+    pub(crate) view_server: OnceLock<Arc<ViewServer>>,
+    /// Triggers heartbeats to workers.
+    pub(crate) heartbeats: watch::Sender<()>,
+    pub leases: Arc<Leases>,
+}
+
+impl Member {
+    /// Sets up the member's TLS identity. The key is stored in the data directory; the certificate
+    /// is issued at each start.
+    pub fn new(config: &ClusterConfig, data: &Path, membership: Membership) -> Result<Arc<Self>> {
+        let Membership { name, number, .. } = membership;
+        let authority = Authority::load_or_create(&data.join("tls"))?;
+        let key = MemberKey::load_or_create(&membership::key_file(data))?;
+        let certificate = issue_certificate(&authority, &key.public(), number)?;
+        let identity = Identity::new(authority.certificate().clone(), &key, certificate)?;
+        let connections = Arc::new(PeerConnections::new(identity.client()?));
+        let leases = Leases::new(name.clone(), Arc::new(HostClocks));
+        Ok(Arc::new(Self {
+            name,
+            number,
+            authority,
+            identity,
+            key,
+            keys: Arc::new(KeyFile::open(data)?),
+            peers: PeerDirectory::new(connections),
+            peer_services: PeerServices::default(),
+            port: Port::new(config),
+            join_lock: Mutex::default(),
+            store: OnceLock::new(),
+            view_server: OnceLock::new(),
+            heartbeats: watch::Sender::new(()),
+            leases,
+        }))
+    }
+
+    /// The options and peer connections for opening this member's Raft store.
+    pub fn store_options(&self) -> (Options, Arc<PeerConnections>) {
+        // The founder is member 1; every node that joined has another number.
+        let options = Options { node: self.number, found: self.number == 1, ..Options::default() };
+        (options, self.peers.connections.clone())
+    }
+
+    /// Stops serving other members.
+    pub fn close(&self) {
+        self.port.stop.cancel();
+    }
+
+    /// Starts answering peers from this store.
+    pub fn serve_from(&self, store: Arc<RaftStore>) {
+        self.peers.set_store(store.clone());
+        let view_server = ViewServer::new(store.clone(), Arc::new(WorkerPolicy::default()));
+        let server = view_server.clone();
+        tokio::spawn(async move { server.run().await });
+        // Set once, by the server that opened the store.
+        let _ = self.view_server.set(view_server);
+        let _ = self.store.set(store);
+    }
+
+    /// The keys that decrypt the cluster's secrets.
+    pub fn keyring(&self) -> Keyring {
+        self.keys.ring.clone()
+    }
+
+    /// The cluster services that this node's agent depends on.
+    pub fn agent_deps(self: &Arc<Self>) -> AgentDeps {
+        AgentDeps {
+            node: self.name.clone(),
+            neighbours: self.peers.clone(),
+            lessor: Arc::new(leases::LeaseTransport(self.clone())),
+            secrets: Arc::new(self.keys.ring.clone()),
+        }
+    }
+
+    pub(crate) fn store(&self) -> Result<&Arc<RaftStore>> {
+        self.store.get().ok_or_else(|| Error::unavailable("the store is not open yet"))
+    }
+
+    /// Whether this node is a witness, which votes but runs no VMs.
+    pub fn is_witness(&self) -> Result<bool> {
+        let state = self.store()?.snapshot();
+        let listed = object::get::<MemberKind>(&state, None, self.name.as_str())?;
+        Ok(listed.is_some_and(|listed| listed.spec.role == MemberRole::Witness))
+    }
+
+    /// Whether the cluster has other members, or a valid join token with which one may join.
+    pub fn has_others(&self) -> Result<bool> {
+        let store = self.store()?;
+        let state = store.snapshot();
+        let now = crate::clock::now();
+        let valid =
+            |token: &Object<JoinToken>| token.spec.expires.is_none_or(|expiry| expiry > now);
+        Ok(self.number != 1
+            || store.known_members().len() > 1
+            || object::list::<MemberKind>(&state, None).len() > 1
+            || object::list::<JoinToken>(&state, None).iter().any(valid))
+    }
+
+    /// Opens the cluster port if it is not open yet, and returns the advertised address.
+    pub async fn listen(self: &Arc<Self>) -> Result<String> {
+        let handler = Arc::new(rpc::ReplicaRpcHandler { member: self.clone() });
+        let (address, is_new) = self.port.open(&self.identity, handler).await?;
+        if is_new {
+            tokio::spawn(self.clone().renew_certificate_periodically());
+            tokio::spawn(worker_rpc::send_heartbeats(self.clone()));
+        }
+        Ok(address)
+    }
+
+    async fn renew_certificate_periodically(self: Arc<Self>) {
+        while self
+            .port
+            .stop
+            .run_until_cancelled(tokio::time::sleep(CERT_RENEWAL_INTERVAL))
+            .await
+            .is_some()
+        {
+            let renewed = issue_certificate(&self.authority, &self.key.public(), self.number)
+                .and_then(|certificate| self.identity.renew(&self.key, certificate));
+            if let Err(error) = renewed {
+                warn!(%error, "the member's certificate was not renewed");
+            }
+        }
+    }
+}
+
+fn issue_certificate(
+    authority: &Authority,
+    key: &PublicKey,
+    number: u64,
+) -> Result<rustls::pki_types::CertificateDer<'static>> {
+    let names = vec![member_name(number), ANY_MEMBER.to_owned()];
+    authority.issue(key, names, Purpose::Member, CERT_LIFETIME)
+}

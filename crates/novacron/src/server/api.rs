@@ -1,0 +1,89 @@
+//! Configures and starts the API server of a node.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use novacron_api::{ApiConfig, Keys, ServerHandle, TlsFiles};
+use novacron_cluster::{NodeRouter, ReplicaClusterApi, WorkerClusterApi};
+use novacron_model::Bytes;
+use tracing::info;
+
+use super::{Node, Role};
+use crate::gateway::LocalGateway;
+use crate::history;
+
+/// Serves the API to clients and to other members.
+pub async fn start(node: &Node) -> Result<ServerHandle> {
+    let (store, catalogue) = (node.role.store(), node.config.images.catalogue());
+    let gateway = LocalGateway::new(&node.agents, store.clone(), catalogue, node.log.clone());
+    let config = role_config(node);
+    let readiness = config.readiness.clone();
+    let server = novacron_api::serve(config, store, gateway)
+        .await
+        .with_context(|| format!("cannot serve on {}", node.config.api.listen))?;
+    node.role.peer_services().serve_api(server.for_members());
+    readiness.set(true);
+    Ok(server)
+}
+
+/// A replica serves requests from its store; a worker forwards them to a replica.
+fn role_config(node: &Node) -> ApiConfig {
+    match &node.role {
+        Role::Replica { member, store } => {
+            let (monitored, source) = (store.clone(), node.backup_source());
+            ApiConfig {
+                store_space: Arc::new(move || {
+                    let health = monitored.health();
+                    (Bytes(health.free_bytes), health.full)
+                }),
+                backup: Arc::new(move || source.stream()),
+                cluster: Arc::new(ReplicaClusterApi { member: member.clone() }),
+                history: Some(history::for_api(node.history.clone(), store)),
+                ..base_config(node, Some(member.clone()))
+            }
+        }
+        Role::Worker { worker, .. } => {
+            let config = ApiConfig {
+                upwards: Some(worker.uplink.clone()),
+                cluster: Arc::new(WorkerClusterApi(worker.uplink.clone())),
+                ..base_config(node, None)
+            };
+            config.readiness.set(true);
+            config
+        }
+    }
+}
+
+/// The part of the configuration that is the same for every role.
+fn base_config(node: &Node, keys: Option<Arc<dyn Keys>>) -> ApiConfig {
+    let config = &node.config;
+    let tls = config.tls.cert.clone().zip(config.tls.key.clone());
+    let local_nodes = node.agents.iter().map(|agent| agent.node().to_owned()).collect();
+    ApiConfig {
+        listen: vec![config.api.listen],
+        hosts: config.api.hosts.clone(),
+        public_url: config.api.public_url.clone(),
+        group: config.api.group.clone(),
+        tls: tls.map(|(cert, key)| TlsFiles { cert, key }),
+        rates: config.rates,
+        console: crate::CONSOLE,
+        metrics_vms: config.metrics.metrics_vms,
+        simulated: node.simulated_hosts.is_some(),
+        nodes: Arc::new(NodeRouter { peers: node.role.peers().clone(), local_nodes }),
+        ..ApiConfig::new(node.data.path(), node.first_agent_name(), keys)
+    }
+}
+
+/// Prints the server's address, for users and for scripts that read the log.
+pub fn announce(api: &ServerHandle) {
+    info!(url = %api.base_url, socket = %api.socket.display(), "ready");
+    println!("NovaCron is at {}", api.base_url);
+    if let Some(fingerprint) = &api.fingerprint {
+        println!("CA fingerprint (SHA-256): {fingerprint}");
+    }
+    for address in api.addresses.iter().filter(|address| address.ip().is_loopback()) {
+        let port = address.port();
+        println!("From another machine:     ssh -L {port}:{address} HOST");
+    }
+    println!("A sign-in link:           novacron web");
+}

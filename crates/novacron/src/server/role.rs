@@ -1,0 +1,194 @@
+//! The steps of start-up and shutdown that differ between a replica and a worker.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use novacron_cluster::{
+    AgentDeps, Member, Membership, PeerDirectory, PeerServices, Worker, clock, identity,
+};
+use novacron_raft::RaftStore;
+use novacron_store::{CommitError, RemoteStore, Store};
+use tracing::warn;
+use uuid::Uuid;
+
+use super::Args;
+use crate::config::Config;
+use crate::data_dir::DataDir;
+use crate::state;
+
+/// Delay between attempts to reach a leader.
+const LEADER_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How long a worker waits for a voter before it logs a warning.
+const SYNC_WARNING_DELAY: Duration = Duration::from_secs(3);
+
+/// How this node takes part in its cluster, and its store.
+pub enum Role {
+    /// A voter, learner or witness, which holds the whole state.
+    Replica { member: Arc<Member>, store: Arc<RaftStore> },
+    /// A worker, which holds the part of the state that a replica streams to it.
+    Worker { worker: Arc<Worker>, store: Arc<RemoteStore> },
+}
+
+impl Role {
+    /// Opens the store for the role in the data directory, after joining if `--join` was given.
+    pub async fn open(args: &Args, config: &Config, data: &DataDir) -> Result<Self> {
+        let cluster = config.cluster_config();
+        novacron_cluster::finish_join(data.path())?;
+        if let Some(invitation) = &args.join {
+            novacron_cluster::join(&cluster, data.path(), invitation).await?;
+        }
+        let membership = Membership::load(&cluster, data.path())?;
+        if !membership.worker {
+            let member = || Ok(Member::new(&cluster, data.path(), membership)?);
+            let (store, member) = state::open_store(config, data, member).await?;
+            member.serve_from(store.clone());
+            return Ok(Self::Replica { member, store });
+        }
+        if args.sim.is_some() {
+            bail!("--sim cannot be used: this node is a worker of an existing cluster");
+        }
+        let path = data.path().to_owned();
+        let guests = Box::new(move || guest_uids(&path));
+        let worker = Worker::open(&cluster, data.path(), &membership, guests)?;
+        worker.listen().await?;
+        let store = RemoteStore::new(worker.uplink.clone());
+        worker.peers.set_store(store.clone());
+        Ok(Self::Worker { worker, store })
+    }
+
+    /// Waits until the store is up to date and this node is a registered member. With
+    /// `force_listen`, a replica opens its cluster port even if it has no peers.
+    pub async fn sync(&self, data: &Path, force_listen: bool) -> Result<()> {
+        match self {
+            Self::Replica { member, store } => {
+                sync_replica(data, member, store, force_listen).await
+            }
+            Self::Worker { store, .. } => {
+                if tokio::time::timeout(SYNC_WARNING_DELAY, store.filled()).await.is_err() {
+                    warn!("waiting for a voter: none of the known voters responds");
+                    store.filled().await;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Renews a worker's credentials, and returns once it has been promoted to a replica. Never
+    /// returns on a replica.
+    pub async fn run_until_promoted(&self) {
+        match self {
+            Self::Replica { .. } => std::future::pending().await,
+            Self::Worker { worker, store } => worker.run_until_promoted(&**store).await,
+        }
+    }
+
+    /// Closes the cluster port, then the store. Returns an error if the store had failed.
+    pub async fn close(&self) -> Result<()> {
+        let failure = self.store_failure();
+        match self {
+            Self::Replica { member, store } => {
+                member.close();
+                store.shutdown().await;
+            }
+            Self::Worker { worker, store } => {
+                worker.close();
+                store.close();
+            }
+        }
+        match failure {
+            Some(reason) => bail!("{reason}; stopping because this node's state may be stale"),
+            None => Ok(()),
+        }
+    }
+
+    /// Why the replica has failed, if it has.
+    pub fn store_failure(&self) -> Option<String> {
+        match self {
+            Self::Replica { store, .. } => store.health().failed,
+            Self::Worker { .. } => None,
+        }
+    }
+
+    pub fn store(&self) -> Arc<dyn Store> {
+        match self {
+            Self::Replica { store, .. } => store.clone(),
+            Self::Worker { store, .. } => store.clone(),
+        }
+    }
+
+    pub fn peers(&self) -> &Arc<PeerDirectory> {
+        match self {
+            Self::Replica { member, .. } => &member.peers,
+            Self::Worker { worker, .. } => &worker.peers,
+        }
+    }
+
+    pub fn peer_services(&self) -> &PeerServices {
+        match self {
+            Self::Replica { member, .. } => &member.peer_services,
+            Self::Worker { worker, .. } => &worker.peer_services,
+        }
+    }
+
+    pub fn agent_deps(&self) -> AgentDeps {
+        match self {
+            Self::Replica { member, .. } => member.agent_deps(),
+            Self::Worker { worker, .. } => worker.agent_deps(),
+        }
+    }
+}
+
+/// Opens the cluster port if there are other members, waits until the replica has caught up, and
+/// registers this member.
+async fn sync_replica(
+    data: &Path,
+    member: &Arc<Member>,
+    store: &RaftStore,
+    force_listen: bool,
+) -> Result<()> {
+    let listens = force_listen || member.has_others()?;
+    // Old members of a restored state may still connect, with their own cluster's higher terms.
+    if listens && !Membership::is_marked_restored(data) {
+        member.listen().await?;
+    }
+    let mut warned = false;
+    while !store.catch_up().await {
+        if !warned {
+            warn!("waiting for a leader: quorum needs a majority of the voters to be connected");
+        }
+        warned = true;
+        tokio::time::sleep(LEADER_RETRY_DELAY).await;
+    }
+    bootstrap(store).await?;
+    member.adopt_restored_state(data).await?;
+    if listens {
+        member.listen().await?;
+    }
+    // A node that has just joined is a member before its replica shows that.
+    Ok(member.register().await?)
+}
+
+/// Creates the default project, pool and network.
+async fn bootstrap(store: &dyn Store) -> Result<()> {
+    loop {
+        let mut fresh = identity::fresh_uid;
+        let txn = novacron_control::bootstrap(&store.snapshot(), clock::now(), &mut fresh)?;
+        if txn.is_empty() {
+            return Ok(());
+        }
+        match store.commit(txn).await {
+            Ok(_) => return Ok(()),
+            Err(CommitError::Precondition { .. }) => {}
+            Err(error) => return Err(error).context("cannot create the default objects"),
+        }
+    }
+}
+
+/// UIDs of guests that may be running on this node.
+fn guest_uids(data: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(data.join("run")).into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter(|name| Uuid::parse_str(name).is_ok()).collect()
+}

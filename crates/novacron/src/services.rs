@@ -1,0 +1,55 @@
+//! The list of node services. To add one, write a module in `services/` and list it here.
+
+mod history;
+mod leader;
+mod removal;
+mod state_backup;
+mod store;
+
+use std::sync::Arc;
+
+use novacron_cluster::service::{NodeService, Supervisor};
+use novacron_model::Result;
+
+use crate::server::Node;
+
+/// The point of start-up at which a service starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The store is open, but may be empty or stale.
+    StoreOpen,
+    /// The store has caught up and this node is a registered member. Before that, a restored state
+    /// still lists the members of its old cluster.
+    Synced,
+    /// The agents are running. The API is not served yet.
+    AgentsStarted,
+}
+
+/// Creates a service, or returns `None` if it does not run on this node.
+type Constructor = fn(&Node) -> Option<Arc<dyn NodeService>>;
+
+/// All services in start order. They stop in reverse order, after the API and the agents and before
+/// the cluster port and the store.
+const SERVICES: &[(Stage, Constructor)] = &[
+    (Stage::StoreOpen, store::failure_monitor),
+    (Stage::StoreOpen, store::view_sync),
+    (Stage::StoreOpen, removal::worker_monitor),
+    (Stage::Synced, leader::service),
+    (Stage::Synced, removal::replica_monitor),
+    (Stage::AgentsStarted, history::sync_service),
+    (Stage::AgentsStarted, history::mirror_service),
+    (Stage::AgentsStarted, history::backfill_service),
+    (Stage::AgentsStarted, state_backup::service),
+];
+
+/// Starts the services of one stage and registers their routes.
+pub fn start(stage: Stage, node: &Node, supervisor: &mut Supervisor) -> Result<()> {
+    let constructors = SERVICES.iter().filter(|(start_stage, _)| *start_stage == stage);
+    for service in constructors.filter_map(|(_, create)| create(node)) {
+        for route in service.routes() {
+            node.role.peer_services().add_route(route)?;
+        }
+        supervisor.start(service);
+    }
+    Ok(())
+}
