@@ -75,6 +75,9 @@ export async function fetchEvents(project: string, object: string, signal?: Abor
 export function applyChanges(changes: Change[]): void {
   log.add(changes)
   if (changes.some((change) => change.type === 'reset')) void queryClient.invalidateQueries()
+  // A pool's provisioned size depends on its volumes, and changes without an event for the pool.
+  if (changes.some((change) => (change.type === 'object' || change.type === 'gone') && change.kind === 'volume'))
+    void queryClient.invalidateQueries({ queryKey: keys.list('pool', '') })
   for (const group of byList(changes)) {
     queryClient.setQueriesData<Listing<AnyObject>>({ queryKey: group.key, exact: true }, (list) =>
       list && applyToList(list, group.changes),

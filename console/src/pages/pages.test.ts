@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { ClusterEvent, Node, Pool, Snapshot, Task, Vm, Volume } from '../api/types'
+import type { ClusterEvent, Node, Snapshot, Task, Vm, Volume } from '../api/types'
 import { eventMatches } from './events/filter'
 import { changeText, difference } from './history/change'
 import { queryOf } from './history/search'
@@ -9,7 +9,6 @@ import { allocationOf, allocationText, capacityOf, capacityShortfall } from './n
 import { eventsDuring, taskLog, timeLeft } from './tasks/progress'
 import { readLabels } from './vms/labels'
 import { snapshotCounts } from './volumes/snapshots'
-import { provisionedBytes } from './pools/provisioned'
 
 test('labels are set and removed in one line', () => {
   expect(readLabels('tier=web, old- a/b=1')).toEqual({ tier: 'web', old: null, 'a/b': '1' })
@@ -110,9 +109,4 @@ test('node resources are shown as allocated, allocatable and physical', () => {
   } as unknown as Node
   expect(allocationText(allocationOf([node], 'cpu'), 'cpu')).toBe('14 allocated / 64 allocatable / 16 physical')
   expect(allocationText(allocationOf([node, node], 'memory'), 'memory')).toBe('16 GiB allocated / 126 GiB allocatable / 128 GiB physical')
-})
-
-test('provisioned storage is the total size of the volumes in a pool', () => {
-  const volumes = [['fast', 400], ['fast', 20], ['slow', 7]].map(([pool, size]) => ({ spec: { pool, size } })) as Volume[]
-  expect(provisionedBytes({ meta: { name: 'fast' } } as Pool, volumes)).toBe(420)
 })

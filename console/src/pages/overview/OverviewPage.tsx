@@ -1,7 +1,6 @@
 // The overview: problems, capacity and recent activity.
 import { Link } from '@tanstack/react-router'
 import { Check } from 'lucide-react'
-import { useAllProjects } from '../../api/allProjects'
 import { useNodeMetrics } from '../../api/metrics'
 import { useEvents, useList, useSystemRole } from '../../api/queries'
 import type { Node, Pool, Vm } from '../../api/types'
@@ -15,7 +14,6 @@ import { StateMark } from '../../components/StateMark'
 import { EventList } from '../events/EventList'
 import { AllocationMeters } from '../nodes/Allocation'
 import { acceleratorOf } from '../nodes/capacity'
-import { provisionedBytes } from '../pools/provisioned'
 import { taskMark, TaskProgress, TaskTarget, took } from '../tasks/parts'
 import { needsAttention, type AttentionItem } from './attention'
 
@@ -102,14 +100,13 @@ function AttentionList({ items }: { items: AttentionItem[] }) {
 }
 
 function Capacity({ nodes, pools }: { nodes: Node[]; pools: Pool[] }) {
-  const volumes = useAllProjects('volume', useProject()).data
   return (
     <div className="space-y-4">
       <AllocationMeters nodes={nodes} />
       {pools.map((pool) => {
         const usage = pool.status.usage
         if (!usage) return null
-        const provisioned = volumes && provisionedBytes(pool, volumes)
+        const provisioned = pool.status.provisioned ?? undefined
         const text = `${provisioned === undefined ? '–' : bytes(provisioned)} provisioned / ${bytes(usage.total)} capacity / ${bytes(usage.total - usage.free)} used`
         return <Meter key={pool.meta.uid} label={`Pool ${pool.meta.name}`} used={provisioned ?? 0} total={usage.total} text={text} />
       })}

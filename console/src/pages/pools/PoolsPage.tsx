@@ -14,7 +14,6 @@ import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreatePool } from './CreatePool'
-import { provisionedBytes } from './provisioned'
 
 /** Built in; cannot be deleted. */
 const DEFAULT_NAME = 'default'
@@ -49,7 +48,6 @@ function Reachability({ pool }: { pool: Pool }) {
 
 /** `volumes` of all projects; absent while they are being read. */
 function columns(volumes: Volume[] | undefined): Column<Pool>[] {
-  const provisioned = (pool: Pool) => provisionedBytes(pool, volumes ?? [])
   const count = (pool: Pool) => volumes?.filter((volume) => volume.spec.pool === pool.meta.name).length ?? 0
   return [
     { id: 'state', title: 'State', width: '6rem', narrow: true, cell: (pool) => <StateMark state={pool.status.state} title={pool.status.reason} /> },
@@ -60,7 +58,7 @@ function columns(volumes: Volume[] | undefined): Column<Pool>[] {
       cell: (pool) => (pool.status.usage ? <CopyText text={pool.status.usage.path} /> : (pool.spec.path ?? <Dash />)),
     },
     { id: 'usage', title: 'Used', width: '13rem', sort: (pool) => (pool.status.usage ? 1 - pool.status.usage.free / pool.status.usage.total : 0), cell: (pool) => <Usage pool={pool} /> },
-    { id: 'provisioned', title: 'Provisioned', width: '7rem', right: true, sort: provisioned, cell: (pool) => (volumes ? bytes(provisioned(pool)) : <Dash />) },
+    { id: 'provisioned', title: 'Provisioned', width: '7rem', right: true, sort: (pool) => pool.status.provisioned ?? 0, cell: (pool) => (pool.status.provisioned == null ? <Dash /> : bytes(pool.status.provisioned)) },
     { id: 'nodes', title: 'Nodes', width: '7.5rem', choice: 'shown', cell: (pool) => <Reachability pool={pool} /> },
     { id: 'volumes', title: 'Volumes', width: '5rem', right: true, narrow: true, sort: count, cell: (pool) => (volumes ? count(pool) : <Dash />) },
     ageColumn(),

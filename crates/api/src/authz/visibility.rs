@@ -7,7 +7,7 @@ use novacron_model::identity::grant::GRANTEE_INDEX;
 use novacron_model::tenancy::project::organization_of;
 use novacron_model::{
     Code, Error, Grant, Image, Kind, Name, Network, Organization, Pool, Project, Provider, Role,
-    Task, Token, User, UserRef, Vm, key,
+    Task, Token, User, UserRef, Vm, Volume, key,
 };
 use novacron_store::{Snapshot, object};
 use serde::Deserialize;
@@ -97,6 +97,12 @@ impl Visibility {
     pub fn redact(&self, kind: &str, mut shown: RenderedObject) -> ApiResult<RenderedObject> {
         if kind == Vm::KIND {
             return self.without_user_data(shown);
+        }
+        if kind == Pool::KIND && !self.may(Volume::KIND, "read", AccessScope::System) {
+            // The total includes volumes that the caller cannot see.
+            let mut pool = shown.value()?;
+            remove(&mut pool["status"], "provisioned");
+            shown.json = to_json(&pool)?;
         }
         let shared = [Pool::KIND, Role::KIND, User::KIND].contains(&kind);
         if !shared || self.may(kind, "read", AccessScope::System) {

@@ -222,6 +222,7 @@ async fn organization_admin_is_confined_to_the_organization() {
     let pools = send_as(Method::GET, "/v1/pools", json!({})).await.expect(StatusCode::OK);
     assert_eq!(pools["items"][0]["meta"]["name"], "default");
     assert_eq!(pools["items"][0]["status"]["nodes"], json!([]));
+    assert_eq!(pools["items"][0]["status"].get("provisioned"), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]

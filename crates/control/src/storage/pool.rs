@@ -3,7 +3,7 @@
 
 use novacron_model::request::Draft;
 use novacron_model::storage::pool;
-use novacron_model::{Error, Object, Pool, Result};
+use novacron_model::{Bytes, Error, Object, Pool, Result, Volume};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, immutable_field, named};
@@ -26,6 +26,12 @@ impl Resource for Pool {
         let pool = Object::<Self> { meta, spec: draft.spec, status: pool::PoolStatus::default() };
         request.put_new(&mut txn, &pool, Vec::new())?;
         Ok(Admitted::done(txn))
+    }
+
+    fn complete(state: &Snapshot, pool: &mut Object<Self>) {
+        let volumes = object::indexed::<Volume>(state, index::POOL, pool.name());
+        let sizes = volumes.iter().map(|volume| volume.spec.size.0);
+        pool.status.provisioned = Some(Bytes(sizes.fold(0, u64::saturating_add)));
     }
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {

@@ -589,3 +589,15 @@ fn volumes_grow_and_never_shrink() {
     let root = world.get::<Volume>("web-root").spec.size.0;
     world.set::<Volume>("web-root", &json!({"size": 2 * root})).unwrap();
 }
+
+#[test]
+fn provisioned_is_the_total_size_of_the_volumes_in_a_pool() {
+    let mut world = world();
+    world.create::<Pool>("fast", json!({"path": "/srv/fast"})).unwrap();
+    for (name, pool, gib) in [("a", "fast", 4_u64), ("b", "fast", 2), ("c", "default", 1)] {
+        world.create::<Volume>(name, json!({"pool": pool, "size": gib << 30})).unwrap();
+    }
+    let mut pool = world.get::<Pool>("fast");
+    Pool::complete(&world.at(), &mut pool);
+    assert_eq!(pool.status.provisioned, Some(Bytes::gib(6)));
+}

@@ -72,6 +72,10 @@ pub struct PoolStatus {
     /// Derived: the total over all nodes; shared storage is counted once.
     #[serde(default)]
     pub usage: Option<PoolUsage>,
+    /// Derived: the total size of the pool's volumes, which can exceed its capacity. Absent unless
+    /// the caller may read the volumes of all projects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provisioned: Option<Bytes>,
     /// One section per node. Writer: that node's agent, when usage changes by more than 1 %.
     #[serde(default)]
     pub nodes: Vec<PoolNode>,
