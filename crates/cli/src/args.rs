@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_value_is_answered_with_its_hint() {
+    fn invalid_value_error_includes_the_hint() {
         let error = typed::<Seconds>("soon").unwrap_err();
         assert!(error.contains("\"soon\"") && error.contains("60s"), "{error}");
     }

@@ -1,7 +1,6 @@
 //! HTTP client for the API: requests, error responses, event streams and WebSockets.
 //!
-//! Values stay [`serde_json::Value`] from the wire to the output, so fields that this version does
-//! not know are still printed.
+//! Response bodies stay [`serde_json::Value`] here; [`crate::decode`] turns them into model types.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,9 +13,11 @@ use http_body_util::{BodyExt, Empty, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
+use novacron_model::Meta;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
+use crate::decode::decode_field;
 use crate::failure::{Failure, Result};
 use crate::transport::{Endpoint, Stream};
 use login::{Credential, Login};
@@ -106,15 +107,15 @@ impl ApiRequest {
 
 impl Client {
     pub fn new(endpoint: Endpoint, token: Option<String>) -> Self {
-        Self::showing(endpoint, token.map_or(Credential::None, Credential::Token))
+        Self::with_credential(endpoint, token.map_or(Credential::None, Credential::Token))
     }
 
     /// Creates a client that authenticates with a context's login session.
-    pub fn signed_in(endpoint: Endpoint, login: Login) -> Self {
-        Self::showing(endpoint, Credential::Login(login))
+    pub fn with_login(endpoint: Endpoint, login: Login) -> Self {
+        Self::with_credential(endpoint, Credential::Login(login))
     }
 
-    fn showing(endpoint: Endpoint, credential: Credential) -> Self {
+    fn with_credential(endpoint: Endpoint, credential: Credential) -> Self {
         Self { endpoint, credential, idle: Mutex::new(None) }
     }
 
@@ -126,9 +127,9 @@ impl Client {
     /// Sends a request and reads the whole response. Error responses become a [`Failure`].
     pub async fn call(&self, call: ApiRequest) -> Result<ApiResponse> {
         let (response, sender) = self.exchange(call).await?;
-        let answer = answer(response).await?;
+        let parsed = read_response(response).await?;
         *self.idle.lock().await = Some(sender);
-        Ok(answer)
+        Ok(parsed)
     }
 
     /// Whether the client uses a unix socket, which [`Client::send_with_fd`] requires.
@@ -140,7 +141,7 @@ impl Client {
     pub async fn send_with_fd(&self, call: ApiRequest, file: OwnedFd) -> Result<ApiResponse> {
         let request = self.request(call).await?;
         let stream = TokioIo::new(self.endpoint.dial_with(file).await?);
-        answer(exchange(&mut handshake(stream).await?, request).await?).await
+        read_response(exchange(&mut handshake(stream).await?, request).await?).await
     }
 
     /// Sends a request and returns the response body as a stream. Error responses become a
@@ -179,7 +180,7 @@ impl Client {
 async fn send_plain(endpoint: &Endpoint, call: ApiRequest) -> Result<ApiResponse> {
     let request = request(endpoint, call, None)?;
     let mut sender = handshake(TokioIo::new(endpoint.dial().await?)).await?;
-    answer(exchange(&mut sender, request).await?).await
+    read_response(exchange(&mut sender, request).await?).await
 }
 
 fn request(endpoint: &Endpoint, call: ApiRequest, bearer: Option<&str>) -> Result<Request<Body>> {
@@ -216,7 +217,7 @@ async fn exchange(
 }
 
 /// Reads a response completely and parses its JSON body.
-async fn answer(response: Response<Incoming>) -> Result<ApiResponse> {
+async fn read_response(response: Response<Incoming>) -> Result<ApiResponse> {
     let header = |name: HeaderName| {
         response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
     };
@@ -234,8 +235,10 @@ async fn answer(response: Response<Incoming>) -> Result<ApiResponse> {
 
 /// The UID of the task in the body of a `202 Accepted` response.
 fn task_in(status: StatusCode, value: &Value) -> Option<String> {
-    let uid = value.pointer("/meta/uid")?.as_str()?;
-    (status == StatusCode::ACCEPTED).then(|| uid.to_owned())
+    if status != StatusCode::ACCEPTED {
+        return None;
+    }
+    decode_field::<Meta>(value, "meta").ok().map(|meta| meta.uid.to_string())
 }
 
 async fn collect(response: Response<Incoming>) -> Result<Bytes> {

@@ -14,23 +14,24 @@ use novacron_model::Member;
 use serde_json::json;
 
 use crate::client::ApiRequest;
+use crate::decode::decode_field;
 use crate::failure::{Failure, Result};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, age, labels, text};
+use crate::table::{Column, text};
 use crate::verbs::batch::BatchResult;
 use crate::verbs::selector::Selector;
 use crate::verbs::{DeleteArgs, ListArgs, delete, list};
 use state::{RestoreArgs, StateCommand};
 
-pub const NOUN: ResourceKind = ResourceKind::of::<Member>(&[
-    Column::new("Name", |member, _| text(member, "/meta/name")),
-    Column::new("Number", |member, _| text(member, "/spec/number")).right(),
-    Column::new("Role", |member, _| text(member, "/spec/role")),
-    Column::new("Address", |member, _| text(member, "/spec/address")),
-    Column::new("Age", |member, now| age(member, "/meta/created", now)).right(),
-    Column::detail("Labels", |member, _| labels(member)),
-    Column::detail("UID", |member, _| text(member, "/meta/uid")),
+pub const NOUN: ResourceKind<Member> = ResourceKind::new(&[
+    Column::NAME,
+    Column::number("Number", |member| text(&member.spec.number)),
+    Column::new("Role", |member| text(&member.spec.role)),
+    Column::new("Address", |member| text(&member.spec.address)),
+    Column::AGE,
+    Column::LABELS,
+    Column::UID,
 ]);
 
 #[derive(Debug, Clone, Subcommand)]
@@ -100,14 +101,14 @@ pub struct RemoveArgs {
 pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
     match command {
         ClusterCommand::Status => status::show(session).await,
-        ClusterCommand::Members(args) => list::list(session, &NOUN, &args, |_| true).await,
+        ClusterCommand::Members(args) => list::list(session, &NOUN, &args).await,
         ClusterCommand::Token(command) => token::run(session, command).await,
         ClusterCommand::Key(command) => key::run(session, command).await,
-        ClusterCommand::Promote(Names { names }) => each(session, &names, "promote").await,
-        ClusterCommand::Demote(Names { names }) => each(session, &names, "demote").await,
+        ClusterCommand::Promote(Names { names }) => change_voters(session, &names, "promote").await,
+        ClusterCommand::Demote(Names { names }) => change_voters(session, &names, "demote").await,
         ClusterCommand::Remove(RemoveArgs { names, yes, force }) => {
-            let chosen = Selector::named(names);
-            let args = DeleteArgs { chosen, yes, force, ..DeleteArgs::default() };
+            let selector = Selector::named(names);
+            let args = DeleteArgs { selector, yes, force, ..DeleteArgs::default() };
             delete::delete(session, &NOUN, &args).await
         }
         ClusterCommand::Activate => activate(session).await,
@@ -120,19 +121,20 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
 }
 
 async fn activate(session: &Session) -> Result<()> {
-    let answer = session.client.call(ApiRequest::post("/v1/cluster/activate", &json!({}))).await?;
-    session.report(&text(&answer.value, "/summary"), &answer.value)
+    let response =
+        session.client.call(ApiRequest::post("/v1/cluster/activate", &json!({}))).await?;
+    session.report(&decode_field::<String>(&response.value, "summary")?, &response.value)
 }
 
-async fn each(session: &Session, names: &[String], verb: &str) -> Result<()> {
-    let mut several = BatchResult::default();
+async fn change_voters(session: &Session, names: &[String], verb: &str) -> Result<()> {
+    let mut batch = BatchResult::default();
     for name in names {
         let path = format!("{}/{verb}", NOUN.path(&session.project, name));
-        if let Some(answer) =
-            several.take(session.client.call(ApiRequest::post(path, &json!({}))).await)?
+        if let Some(response) =
+            batch.take(session.client.call(ApiRequest::post(path, &json!({}))).await)?
         {
-            session.report(&format!("{} {verb}d", NOUN.display_name(name)), &answer.value)?;
+            session.report(&format!("{} {verb}d", NOUN.display_name(name)), &response.value)?;
         }
     }
-    several.end()
+    batch.end()
 }

@@ -1,27 +1,35 @@
 //! `novacron context …`: named connections to remote clusters.
 
 use clap::{Args, Subcommand};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Result};
 use crate::globals::{Globals, TOKEN_ENV, variable};
-use crate::output;
-use crate::prompt;
 use crate::session::LOCAL;
 use crate::table::{self, Column, text};
+use crate::{output, prompt};
+use address::Address;
+use file::{Context, Contexts};
 
 pub mod address;
 pub mod file;
 pub mod trust;
 
-use address::Address;
-use file::{Context, Contexts};
+/// A context without its credentials.
+#[derive(Deserialize)]
+struct ContextRow {
+    name: String,
+    url: String,
+    project: Option<String>,
+    current: bool,
+}
 
-const COLUMNS: &[Column] = &[
-    Column::new("Name", |context, _| text(context, "/name")),
-    Column::new("URL", |context, _| text(context, "/url")),
-    Column::new("Project", |context, _| text(context, "/project")),
-    Column::new("In use", |context, _| text(context, "/current")),
+const COLUMNS: &[Column<ContextRow>] = &[
+    Column::new("Name", |context| text(&context.name)),
+    Column::new("URL", |context| text(&context.url)),
+    Column::new("Project", |context| text(&context.project)),
+    Column::new("In use", |context| text(&context.current)),
 ];
 
 #[derive(Debug, Clone, Subcommand)]
@@ -62,7 +70,7 @@ pub async fn run(globals: &Globals, command: ContextCommand) -> Result<()> {
     match command {
         ContextCommand::Add(args) => add(globals, &args).await,
         ContextCommand::List => list(globals),
-        ContextCommand::Use { name } => choose(&name),
+        ContextCommand::Use { name } => use_context(&name),
         ContextCommand::Remove { name } => remove(&name),
     }
 }
@@ -81,11 +89,11 @@ async fn add(globals: &Globals, args: &AddArgs) -> Result<()> {
         ca,
         session: None,
     };
-    let remark = trust::check(&context).await?;
+    let note = trust::check(&context).await?;
     let mut contexts = Contexts::load()?;
     contexts.contexts.insert(args.name.clone(), context);
     contexts.save()?;
-    output::line(format!("context \"{}\" added{remark}", args.name))?;
+    output::line(format!("context \"{}\" added{note}", args.name))?;
     output::note(format!("`novacron context use {}` switches to it", args.name));
     Ok(())
 }
@@ -111,10 +119,10 @@ fn list(globals: &Globals) -> Result<()> {
     });
     let all: Vec<Value> = std::iter::once(local).chain(others).collect();
     let shown = Value::Array(all.clone());
-    output::value(globals.output, &shown, || table::list(COLUMNS, &all, crate::session::now()))
+    output::value(globals.output, &shown, || table::list_json(COLUMNS, &all, crate::session::now()))
 }
 
-fn choose(name: &str) -> Result<()> {
+fn use_context(name: &str) -> Result<()> {
     let mut contexts = Contexts::load()?;
     if name != LOCAL && !contexts.contexts.contains_key(name) {
         return Err(unknown(name));

@@ -3,11 +3,9 @@
 //! Exit codes: 1 failed, 2 usage error, 3 not found, 4 conflict or quota, 5 forbidden, 6
 //! unreachable, 124 timeout. After a signal the code is 128 plus its number (130 for Ctrl-C).
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use novacron_model::{Code, Error};
-use serde_json::Value;
 
 pub const FAILED: u8 = 1;
 pub const USAGE: u8 = 2;
@@ -87,19 +85,11 @@ pub fn exit_code(code: Code) -> u8 {
     }
 }
 
-/// Converts an error from an object's status into a failure, using `otherwise` if it has no
-/// message. The exit code is never "unreachable": the server did respond, so that code would
-/// mislead scripts.
-pub fn reported(error: &Value, otherwise: &str) -> Failure {
-    let text = |name: &str| error.get(name).and_then(Value::as_str).map(str::to_owned);
-    let code = error.get("code").cloned().and_then(|code| serde_json::from_value(code).ok());
-    let exit = code.map(exit_code).filter(|exit| *exit != UNREACHABLE);
-    Failure {
-        exit: exit.unwrap_or(FAILED),
-        message: text("message").unwrap_or_else(|| otherwise.to_owned()),
-        field: text("field"),
-        hint: text("hint"),
-    }
+/// Converts an error from an object's status into a failure. The exit code is never "unreachable":
+/// the server did respond, so that code would mislead scripts.
+pub fn reported(error: Error) -> Failure {
+    let failure = Failure::from(error);
+    if failure.is_unreachable() { Failure { exit: FAILED, ..failure } } else { failure }
 }
 
 impl From<Error> for Failure {

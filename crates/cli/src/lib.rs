@@ -18,6 +18,7 @@ mod client;
 mod cluster;
 mod compute;
 mod context;
+mod decode;
 mod download;
 mod failure;
 mod globals;
@@ -50,6 +51,7 @@ pub use transport::tls::fingerprint;
 
 use failure::Result;
 use session::Session;
+use verbs::StandardCommand;
 
 /// The command line with client commands only.
 #[derive(Debug, Clone, Parser)]
@@ -79,16 +81,16 @@ pub enum Command {
     Image(storage::image::ImageCommand),
     /// Manage VM networks
     #[command(subcommand)]
-    Network(network::NetworkCommand),
+    Network(StandardCommand<novacron_model::Network>),
     /// Manage affinity and anti-affinity placement groups
     #[command(subcommand)]
-    Group(compute::group::GroupCommand),
+    Group(StandardCommand<novacron_model::Group>),
     /// Manage VM disk snapshots and snapshot schedules
     #[command(subcommand)]
     Snapshot(storage::snapshot::SnapshotCommand),
     /// Manage storage pools for volumes and images
     #[command(subcommand)]
-    Pool(storage::pool::PoolCommand),
+    Pool(StandardCommand<novacron_model::Pool>),
     /// Manage nodes: capacity, metrics, maintenance and fencing
     #[command(subcommand)]
     Node(cluster::node::NodeCommand),
@@ -100,10 +102,10 @@ pub enum Command {
     Cluster(cluster::ClusterCommand),
     /// Manage projects, which scope names and permissions
     #[command(subcommand)]
-    Project(tenancy::project::ProjectCommand),
+    Project(StandardCommand<novacron_model::Project>),
     /// Manage organizations (tenants), which own projects
     #[command(subcommand)]
-    Organization(tenancy::organization::OrganizationCommand),
+    Organization(StandardCommand<novacron_model::Organization>),
     /// Manage resource quotas and API rate limits
     #[command(subcommand)]
     Quota(tenancy::quota::QuotaCommand),
@@ -196,15 +198,15 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Vm(command) => compute::vm::run_qualified(&session, command).await,
         Command::Volume(command) => storage::volume::run(&session, command).await,
         Command::Image(command) => storage::image::run(&session, command).await,
-        Command::Network(command) => network::run(&session, command).await,
-        Command::Group(command) => compute::group::run(&session, command).await,
+        Command::Network(command) => command.run(&session).await,
+        Command::Group(command) => command.run(&session).await,
         Command::Snapshot(command) => storage::snapshot::run(&session, command).await,
-        Command::Pool(command) => storage::pool::run(&session, command).await,
-        Command::Node(command) => cluster::node::run(&session.of_cluster(), command).await,
+        Command::Pool(command) => command.run(&session).await,
+        Command::Node(command) => cluster::node::run(&session.for_cluster_scope(), command).await,
         Command::WhatIf(what) => compute::what_if::run(&session, what).await,
-        Command::Cluster(command) => cluster::run(&session.of_cluster(), command).await,
-        Command::Project(command) => tenancy::project::run(&session, command).await,
-        Command::Organization(command) => tenancy::organization::run(&session, command).await,
+        Command::Cluster(command) => cluster::run(&session.for_cluster_scope(), command).await,
+        Command::Project(command) => command.run(&session).await,
+        Command::Organization(command) => command.run(&session).await,
         Command::Quota(command) => tenancy::quota::run(&session, command).await,
         Command::Usage(args) => tenancy::usage::run(&session, &args).await,
         Command::Role(command) => identity::role::run(&session, command).await,

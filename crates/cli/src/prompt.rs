@@ -7,8 +7,8 @@ use crate::failure::{Failure, Result, USAGE};
 /// Asks for confirmation on a terminal and proceeds without one. For actions that may surprise the
 /// user but are cheap to redo.
 pub fn confirm_on_terminal(question: &str, yes: bool) -> Result<()> {
-    let nobody = !io::stdin().is_terminal() || !io::stderr().is_terminal();
-    confirm(question, yes || nobody)
+    let non_interactive = !io::stdin().is_terminal() || !io::stderr().is_terminal();
+    confirm(question, yes || non_interactive)
 }
 
 /// Requires confirmation. Without a terminal it fails unless `--yes` was given.
@@ -20,20 +20,20 @@ pub fn confirm(question: &str, yes: bool) -> Result<()> {
         return Err(Failure::new(USAGE, "cannot ask for confirmation without a terminal")
             .hint("add --yes to skip the confirmation"));
     }
-    let answer = ask(&format!("{question} [y/N] "))?;
-    if matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes") {
+    let input = read_input(&format!("{question} [y/N] "))?;
+    if matches!(input.trim().to_ascii_lowercase().as_str(), "y" | "yes") {
         return Ok(());
     }
     Err(Failure::failed("nothing was done"))
 }
 
-fn ask(question: &str) -> Result<String> {
+fn read_input(question: &str) -> Result<String> {
     let mut err = io::stderr();
     err.write_all(question.as_bytes())?;
     err.flush()?;
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer)?;
-    Ok(answer)
+    let mut input = String::new();
+    io::stdin().lock().read_line(&mut input)?;
+    Ok(input)
 }
 
 /// Reads a password or token from the next line of stdin, which keeps it out of the process list.
@@ -54,12 +54,12 @@ pub fn is_terminal() -> bool {
 
 /// Prompts for the user name, with echo.
 pub fn line(question: &str) -> Result<String> {
-    let answer = if is_terminal() { ask(question)? } else { String::new() };
-    let answer = answer.trim();
-    if answer.is_empty() {
+    let input = if is_terminal() { read_input(question)? } else { String::new() };
+    let input = input.trim();
+    if input.is_empty() {
         return Err(Failure::usage("no user name was given").hint("add --user NAME"));
     }
-    Ok(answer.to_owned())
+    Ok(input.to_owned())
 }
 
 /// Prompts for a required secret without echo. Without a terminal, reads the next line of stdin.
@@ -76,9 +76,9 @@ pub fn secret(question: &str) -> Result<Option<String>> {
         return Ok(None);
     }
     let quiet = crate::compute::vm::terminal::NoEchoGuard::enter()?;
-    let answer = ask(question);
+    let input = read_input(question);
     drop(quiet);
     crate::output::note("");
-    let answer = answer?.trim_end_matches(['\r', '\n']).to_owned();
-    Ok(Some(answer).filter(|answer| !answer.is_empty()))
+    let input = input?.trim_end_matches(['\r', '\n']).to_owned();
+    Ok(Some(input).filter(|input| !input.is_empty()))
 }

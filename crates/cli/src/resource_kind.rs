@@ -1,22 +1,22 @@
 //! Resource descriptors for the CLI: a kind's API path, display name and table columns.
 
 use novacron_model::key::display_kind;
-use novacron_model::{Kind, Scope};
+use novacron_model::{Kind, Object, Scope};
 
 use crate::client::segment;
 use crate::table::Column;
 
 /// Describes one resource kind. Each kind's module declares its own.
-pub struct ResourceKind {
+pub struct ResourceKind<K: Kind> {
     /// `vm`
     pub kind: &'static str,
     plural: &'static str,
     scope: Scope,
-    pub columns: &'static [Column],
+    pub columns: &'static [Column<Object<K>>],
 }
 
-impl ResourceKind {
-    pub const fn of<K: Kind>(columns: &'static [Column]) -> Self {
+impl<K: Kind> ResourceKind<K> {
+    pub const fn new(columns: &'static [Column<Object<K>>]) -> Self {
         Self { kind: K::KIND, plural: K::PLURAL, scope: K::SCOPE, columns }
     }
 

@@ -4,22 +4,24 @@
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use novacron_model::Time;
 use novacron_model::tenancy::project;
+use novacron_model::{Kind, Object, Time};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::client::login::Login;
 use crate::client::{ApiRequest, Client};
 use crate::context::file::{Context, Contexts};
+use crate::decode::decode;
 use crate::failure::{Failure, Result};
 use crate::globals::{
     CONTEXT_ENV, DATA_DIR_ENV, Format, Globals, PROJECT_ENV, SOCKET_ENV, SYSTEM_DATA_DIR,
     TOKEN_ENV, variable,
 };
-use crate::output;
 use crate::resource_kind::ResourceKind;
-use crate::table;
+use crate::table::Column;
 use crate::transport::Endpoint;
+use crate::{output, table};
 
 pub struct Session {
     pub client: Client,
@@ -39,7 +41,7 @@ impl Session {
     /// Precedence: flags, the environment, the current context, then the daemon in the default data
     /// directory.
     pub fn open(globals: &Globals) -> Result<Self> {
-        let (client, context_project) = match place(globals)? {
+        let (client, context_project) = match select_target(globals)? {
             // A worker forwards the token to a replica; other daemons trust any user of the socket.
             ApiTarget::Socket(path) => {
                 (Client::new(Endpoint::Socket(path), variable(TOKEN_ENV)), None)
@@ -47,7 +49,7 @@ impl Session {
             ApiTarget::Context(name, context) => {
                 let endpoint = context.endpoint()?;
                 let client = match context.session {
-                    Some(tokens) => Client::signed_in(endpoint, Login::new(name, tokens)),
+                    Some(tokens) => Client::with_login(endpoint, Login::new(name, tokens)),
                     None => Client::new(endpoint, context.token),
                 };
                 (client, context.project)
@@ -63,19 +65,24 @@ impl Session {
     }
 
     /// A session for cluster-scoped objects, whose tasks are stored in the default project.
-    pub fn of_cluster(self) -> Self {
+    pub fn for_cluster_scope(self) -> Self {
         Self { project: project::DEFAULT.to_owned(), ..self }
     }
 
-    /// Fetches an object by name.
-    pub async fn read(&self, noun: &ResourceKind, name: &str) -> Result<Value> {
+    /// Fetches an object by name, as the API sends it.
+    pub async fn read<K: Kind>(&self, noun: &ResourceKind<K>, name: &str) -> Result<Value> {
         self.client.get(&noun.path(&self.project, name)).await
     }
 
+    /// Fetches an object by name and decodes it.
+    pub async fn get<K: Kind>(&self, noun: &ResourceKind<K>, name: &str) -> Result<Object<K>> {
+        decode(&self.read(noun, name).await?)
+    }
+
     /// Creates an object. If the connection breaks it retries once, with the same idempotency key.
-    pub async fn create(
+    pub async fn create<K: Kind>(
         &self,
-        noun: &ResourceKind,
+        noun: &ResourceKind<K>,
         draft: &Value,
     ) -> Result<crate::client::ApiResponse> {
         let key = uuid::Uuid::new_v4().to_string();
@@ -86,13 +93,44 @@ impl Session {
         };
         match self.client.call(call()).await {
             Err(failure) if failure.is_unreachable() => self.client.call(call()).await,
-            answer => answer,
+            response => response,
         }
     }
 
-    /// Prints an object as a detail view, or unchanged as JSON or YAML.
-    pub fn show(&self, noun: &ResourceKind, object: &Value) -> Result<()> {
-        output::value(self.format, object, || table::detail_view(noun.columns, object, now()))
+    /// Fetches an object and prints it as a detail view, or unchanged as JSON or YAML.
+    pub async fn show<K: Kind>(&self, noun: &ResourceKind<K>, name: &str) -> Result<()> {
+        let object = self.read(noun, name).await?;
+        self.print(&object, |object| table::detail_view(noun.columns, object, now()))
+    }
+
+    /// Prints a response unchanged as JSON or YAML, or in table format the text that `format` makes
+    /// of it. A response that does not decode is printed as YAML, with a warning.
+    pub fn print<T: DeserializeOwned>(
+        &self,
+        response: &Value,
+        format: impl FnOnce(&T) -> String,
+    ) -> Result<()> {
+        if !self.is_table() {
+            return self.report("", response);
+        }
+        match decode(response) {
+            Ok(decoded) => self.report(&format(&decoded), response),
+            Err(failure) => {
+                table::warn_undecodable(response, &failure);
+                output::value(Format::Yaml, response, String::new)
+            }
+        }
+    }
+
+    /// Prints objects as a table, or unchanged as JSON or YAML.
+    pub fn print_list<T: DeserializeOwned>(
+        &self,
+        columns: &[Column<T>],
+        objects: &[Value],
+    ) -> Result<()> {
+        output::value(self.format, &Value::from(objects), || {
+            table::list_json(columns, objects, now())
+        })
     }
 
     /// Prints `sentence` in table format, or `object` as JSON or YAML.
@@ -110,9 +148,9 @@ enum ApiTarget {
     Context(String, Context),
 }
 
-fn place(globals: &Globals) -> Result<ApiTarget> {
+fn select_target(globals: &Globals) -> Result<ApiTarget> {
     if let Some(name) = &globals.context {
-        return named(name, globals);
+        return named_target(name, globals);
     }
     if let Some(directory) = &globals.data_dir {
         return Ok(ApiTarget::Socket(directory.join(SOCKET)));
@@ -121,24 +159,24 @@ fn place(globals: &Globals) -> Result<ApiTarget> {
         return Ok(ApiTarget::Socket(path.into()));
     }
     if let Some(name) = variable(CONTEXT_ENV) {
-        return named(&name, globals);
+        return named_target(&name, globals);
     }
     if variable(DATA_DIR_ENV).is_some() {
         return Ok(ApiTarget::Socket(globals.data_dir().join(SOCKET)));
     }
     match Contexts::load()?.current {
-        Some(name) => named(&name, globals),
-        None => Ok(ApiTarget::Socket(nearest(globals.data_dir().join(SOCKET)))),
+        Some(name) => named_target(&name, globals),
+        None => Ok(ApiTarget::Socket(default_socket(globals.data_dir().join(SOCKET)))),
     }
 }
 
 /// Falls back to the system daemon's socket if the user has no daemon of their own.
-fn nearest(own: PathBuf) -> PathBuf {
+fn default_socket(own: PathBuf) -> PathBuf {
     let system = PathBuf::from(SYSTEM_DATA_DIR).join(SOCKET);
     if !own.exists() && system.exists() { system } else { own }
 }
 
-fn named(name: &str, globals: &Globals) -> Result<ApiTarget> {
+fn named_target(name: &str, globals: &Globals) -> Result<ApiTarget> {
     if name == LOCAL {
         return Ok(ApiTarget::Socket(globals.data_dir().join(SOCKET)));
     }

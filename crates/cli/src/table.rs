@@ -1,61 +1,76 @@
-//! Renders API objects as tables and detail views. A column is a title and a function that extracts
-//! its cell.
+//! Renders typed rows as tables and detail views, and formats their cells.
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, ContentArrangement, Row, Table};
-use novacron_model::{Bytes, Time};
+use novacron_model::{Bytes, ObjectRef, Time};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use crate::decode::{decode, object_name};
+use crate::failure::Failure;
+use crate::output;
+
+mod column;
+
+pub use column::{Column, labels};
 
 /// Maximum table width in terminal columns.
 pub const WIDTH: u16 = 100;
 
-/// One field of a resource, shown in lists, in the detail view or in both.
-pub struct Column {
-    title: &'static str,
-    cell: fn(&Value, Time) -> String,
-    listed: bool,
-    detailed: bool,
-    right: bool,
-}
-
-impl Column {
-    /// A column shown in lists and in the detail view.
-    pub const fn new(title: &'static str, cell: fn(&Value, Time) -> String) -> Self {
-        Self { title, cell, listed: true, detailed: true, right: false }
-    }
-
-    /// A column shown only in the detail view.
-    pub const fn detail(title: &'static str, cell: fn(&Value, Time) -> String) -> Self {
-        Self { title, cell, listed: false, detailed: true, right: false }
-    }
-
-    /// A column shown only in lists.
-    pub const fn list_only(title: &'static str, cell: fn(&Value, Time) -> String) -> Self {
-        Self { title, cell, listed: true, detailed: false, right: false }
-    }
-
-    /// Right-aligns the column in lists, for numbers and sizes.
-    pub const fn right(mut self) -> Self {
-        self.right = true;
-        self
-    }
-}
-
 /// A table of `objects`, at most [`WIDTH`] wide; cells that do not fit are cut with `…`.
-pub fn list(columns: &[Column], objects: &[Value], now: Time) -> String {
-    let columns: Vec<&Column> = columns.iter().filter(|column| column.listed).collect();
+pub fn list<T>(columns: &[Column<T>], objects: &[T], now: Time) -> String {
+    render(columns, objects.iter().map(|object| cells(columns, object, now)))
+}
+
+/// Like [`list`], for objects as the API sent them. One that does not decode causes a warning on
+/// stderr, and its row shows only its name.
+pub fn list_json<T: DeserializeOwned>(
+    columns: &[Column<T>],
+    objects: &[Value],
+    now: Time,
+) -> String {
+    let rows = objects.iter().map(|object| match decode(object) {
+        Ok(decoded) => cells(columns, &decoded, now),
+        Err(failure) => {
+            warn_undecodable(object, &failure);
+            let mut row = vec![UNKNOWN.to_owned(); listed(columns).count()];
+            if let (Some(first), Some(name)) = (row.first_mut(), object_name(object)) {
+                name.clone_into(first);
+            }
+            row
+        }
+    });
+    render(columns, rows)
+}
+
+/// Warns on stderr that an object does not decode.
+pub fn warn_undecodable(object: &Value, failure: &Failure) {
+    let name = object_name(object).map(|name| format!("\"{name}\": ")).unwrap_or_default();
+    let advice = "the server may be newer than this client";
+    output::note(one_line(&format!("warning: {name}{}; {advice}", failure.message)));
+}
+
+fn listed<T>(columns: &[Column<T>]) -> impl Iterator<Item = &Column<T>> {
+    columns.iter().filter(|column| column.listed)
+}
+
+fn cells<T>(columns: &[Column<T>], object: &T, now: Time) -> Vec<String> {
+    listed(columns).map(|column| column.format(object, now)).collect()
+}
+
+fn render<T>(columns: &[Column<T>], rows: impl Iterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_width(WIDTH);
-    table.set_header(columns.iter().map(|column| column.title.to_uppercase()));
-    for object in objects {
-        let cells = columns.iter().map(|column| one_line(&(column.cell)(object, now)));
-        let mut row = Row::from(cells.collect::<Vec<_>>());
+    table.set_header(listed(columns).map(|column| column.title.to_uppercase()));
+    for cells in rows {
+        let mut row = Row::from(cells.iter().map(|cell| one_line(cell)).collect::<Vec<_>>());
         row.max_height(1);
         table.add_row(row);
     }
-    for (column, shown) in columns.iter().zip(table.column_iter_mut()) {
+    for (column, shown) in listed(columns).zip(table.column_iter_mut()) {
         shown.set_padding((0, 2));
-        if column.right {
+        if column.right_aligned {
             shown.set_cell_alignment(CellAlignment::Right);
         }
     }
@@ -64,20 +79,20 @@ pub fn list(columns: &[Column], objects: &[Value], now: Time) -> String {
 }
 
 /// The detail view of one object, one field per line. Empty fields are omitted.
-pub fn detail_view(columns: &[Column], object: &Value, now: Time) -> String {
-    let facts: Vec<(&str, String)> = columns
+pub fn detail_view<T>(columns: &[Column<T>], object: &T, now: Time) -> String {
+    let fields: Vec<(&str, String)> = columns
         .iter()
         .filter(|column| column.detailed)
-        .map(|column| (column.title, (column.cell)(object, now)))
-        .filter(|(_, fact)| !fact.is_empty() && fact != NONE)
+        .map(|column| (column.title, column.format(object, now)))
+        .filter(|(_, value)| !value.is_empty() && value != NONE)
         .collect();
-    let width = facts.iter().map(|(title, _)| title.len()).max().unwrap_or(0) + 1;
-    let lines: Vec<String> = facts
+    let width = fields.iter().map(|(title, _)| title.len()).max().unwrap_or(0) + 1;
+    let lines: Vec<String> = fields
         .iter()
-        .map(|(title, fact)| {
-            let fact: Vec<String> = fact.lines().map(one_line).collect();
-            let fact = fact.join(&format!("\n{:width$}  ", ""));
-            format!("{:width$}  {fact}", format!("{title}:"))
+        .map(|(title, value)| {
+            let value: Vec<String> = value.lines().map(one_line).collect();
+            let value = value.join(&format!("\n{:width$}  ", ""));
+            format!("{:width$}  {value}", format!("{title}:"))
         })
         .collect();
     lines.join("\n")
@@ -86,36 +101,40 @@ pub fn detail_view(columns: &[Column], object: &Value, now: Time) -> String {
 /// Placeholder for an empty cell.
 pub const NONE: &str = "-";
 
-/// Formats the string, number or boolean at a JSON pointer.
-pub fn text(object: &Value, pointer: &str) -> String {
-    match object.pointer(pointer) {
-        Some(Value::String(text)) if !text.is_empty() => text.clone(),
-        Some(Value::Number(number)) => number.to_string(),
-        Some(Value::Bool(truth)) => if *truth { "yes" } else { "no" }.to_owned(),
+/// Placeholder for a cell of an object that does not decode.
+const UNKNOWN: &str = "?";
+
+/// Formats a value as the API spells it. A boolean is `yes` or `no`, a list is joined with commas,
+/// and `None` or an empty value is [`NONE`].
+pub fn text<T: Serialize + ?Sized>(value: &T) -> String {
+    format_json(&serde_json::to_value(value).unwrap_or_default())
+}
+
+fn format_json(value: &Value) -> String {
+    match value {
+        Value::String(text) if !text.is_empty() => text.clone(),
+        Value::Number(number) => number.to_string(),
+        Value::Bool(flag) => if *flag { "yes" } else { "no" }.to_owned(),
+        Value::Array(items) if !items.is_empty() => {
+            items.iter().map(format_json).collect::<Vec<_>>().join(", ")
+        }
         _ => NONE.to_owned(),
     }
 }
 
-/// Formats the object reference at `pointer`: `vm/web`.
-pub fn object(object: &Value, pointer: &str) -> String {
-    let word = |field: &str| text(object, &format!("{pointer}/{field}"));
-    if object.pointer(pointer).is_none() {
-        NONE.to_owned()
-    } else {
-        format!("{}/{}", word("kind"), word("name"))
-    }
+/// Formats an object reference: `vm/web`.
+pub fn reference(object: Option<&ObjectRef>) -> String {
+    text(&object.map(|object| format!("{}/{}", object.kind, object.name)))
 }
 
-/// Formats the byte count at `pointer` in binary units.
-pub fn size(object: &Value, pointer: &str) -> String {
-    let bytes = object.pointer(pointer).and_then(Value::as_u64);
-    bytes.map_or_else(|| NONE.to_owned(), |bytes| Bytes(bytes).to_string())
+/// Formats a byte count in binary units.
+pub fn size(bytes: impl Into<Option<Bytes>>) -> String {
+    bytes.into().map_or_else(|| NONE.to_owned(), |bytes| bytes.to_string())
 }
 
-/// Formats the time elapsed since the timestamp at `pointer`.
-pub fn age(object: &Value, pointer: &str, now: Time) -> String {
-    let time = object.pointer(pointer).and_then(Value::as_str).and_then(|text| text.parse().ok());
-    time.map_or_else(|| NONE.to_owned(), |time| duration(now.since(time)))
+/// Joins one line per item; empty if there are no items.
+pub fn lines(items: impl IntoIterator<Item = String>) -> String {
+    items.into_iter().collect::<Vec<_>>().join("\n")
 }
 
 /// Formats milliseconds in a single unit: seconds, minutes, hours or days.
@@ -129,27 +148,9 @@ pub fn duration(millis: u64) -> String {
     }
 }
 
-/// Truncates an API timestamp to whole seconds.
-pub fn seconds(time: &str) -> String {
-    time.split_once('.').map_or_else(|| time.to_owned(), |(seconds, _)| format!("{seconds}Z"))
-}
-
-/// Joins the strings of the array at `pointer` with commas.
-pub fn joined(object: &Value, pointer: &str) -> String {
-    let items = object.pointer(pointer).and_then(Value::as_array);
-    let texts: Vec<&str> = items.into_iter().flatten().filter_map(Value::as_str).collect();
-    if texts.is_empty() { NONE.to_owned() } else { texts.join(", ") }
-}
-
-/// `a=1, b=2`.
-pub fn labels(object: &Value) -> String {
-    let labels = object.pointer("/meta/labels").and_then(Value::as_object);
-    let pairs: Vec<String> = labels
-        .into_iter()
-        .flatten()
-        .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
-        .collect();
-    if pairs.is_empty() { NONE.to_owned() } else { pairs.join(", ") }
+/// Formats a timestamp, truncated to whole seconds.
+pub fn seconds(time: impl Into<Option<Time>>) -> String {
+    text(&time.into().map(|time| Time(time.0 - time.0.rem_euclid(1000))))
 }
 
 /// Replaces control characters, so that text from a guest or user cannot move the cursor or break a
@@ -161,24 +162,29 @@ pub fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
+    use novacron_model::{Object, Volume};
     use serde_json::json;
 
     use super::*;
+    use crate::decode::fixture;
 
-    const COLUMNS: &[Column] = &[
-        Column::new("Name", |object, _| text(object, "/meta/name")),
-        Column::new("Size", |object, _| size(object, "/size")).right(),
-        Column::new("Age", |object, now| age(object, "/created", now)).right(),
-        Column::new("Note", |object, _| text(object, "/note")),
-        Column::detail("Labels", |object, _| labels(object)),
+    const COLUMNS: &[Column<Object<Volume>>] = &[
+        Column::NAME,
+        Column::number("Size", |volume| size(volume.spec.size)),
+        Column::AGE,
+        Column::new("Note", |volume| text(&volume.status.reason)),
+        Column::LABELS,
     ];
 
-    fn objects() -> Vec<Value> {
+    fn objects() -> Vec<Object<Volume>> {
+        let long = "a sentence\nthat goes on and on and on and on, over and over, far beyond what \
+                    a hundred columns can take";
         vec![
-            json!({"meta": {"name": "a", "labels": {"x": "1"}}, "size": 1 << 30, "note": "short"}),
-            json!({"meta": {"name": "a-longer-name"}, "created": "1970-01-01T00:00:01Z",
-                "note": "a sentence\nthat goes on and on and on and on, over and over, far beyond
-                    what a hundred columns can take"}),
+            fixture(
+                json!({"meta": {"name": "a", "labels": {"x": "1"}}, "spec": {"size": 1 << 30}}),
+            ),
+            fixture(json!({"meta": {"name": "a-longer-name"}, "spec": {},
+                "status": {"reason": long}})),
         ]
     }
 
@@ -188,25 +194,25 @@ mod tests {
         assert!(table.lines().all(|line| line.chars().count() <= WIDTH.into()));
         expect![[r"
             NAME            SIZE  AGE  NOTE
-            a              1 GiB    -  short
-            a-longer-name      -  59m  a sentence that goes on and on and on and on, over and over, far beyon…"]]
+            a              1 GiB  60m  -
+            a-longer-name    0 B  60m  a sentence that goes on and on and on and on, over and over, far beyon…"]]
         .assert_eq(&table);
     }
 
     #[test]
-    fn a_sheet_leaves_out_what_is_not_known() {
+    fn detail_view_omits_empty_fields() {
         expect![[r"
             Name:    a
             Size:    1 GiB
-            Note:    short
+            Age:     0s
             Labels:  x=1"]]
         .assert_eq(&detail_view(COLUMNS, &objects()[0], Time(0)));
     }
 
     #[test]
-    fn ages_are_said_in_one_unit() {
-        let said: Vec<String> =
+    fn ages_use_one_unit() {
+        let formatted: Vec<String> =
             [0, 119_999, 120_000, 7_200_000, 172_800_000].into_iter().map(duration).collect();
-        assert_eq!(said, ["0s", "119s", "2m", "2h", "2d"]);
+        assert_eq!(formatted, ["0s", "119s", "2m", "2h", "2d"]);
     }
 }

@@ -10,12 +10,12 @@ fn parse(line: &str) -> std::result::Result<Cli, clap::Error> {
 }
 
 #[test]
-fn the_description_holds_together() {
+fn clap_definition_is_consistent() {
     command().debug_assert();
 }
 
 #[test]
-fn every_command_and_argument_says_what_it_is() {
+fn every_command_and_argument_has_help() {
     fn check(command: &clap::Command) {
         let name = command.get_name();
         assert!(command.get_about().is_some(), "{name}");
@@ -151,8 +151,8 @@ fn every_noun_understands_its_verbs() {
 }
 
 #[test]
-fn wrong_use_ends_with_2_and_says_what_is_right() {
-    for (line, said) in [
+fn usage_errors_exit_with_2_and_a_hint() {
+    for (line, expected) in [
         ("launch debian", "<VM>"),
         ("launch debian web --memory lots", "512MiB"),
         ("launch debian web --port 80", "8080:80"),
@@ -168,7 +168,7 @@ fn wrong_use_ends_with_2_and_says_what_is_right() {
         let error = parse(line).unwrap_err();
         assert_ne!(error.kind(), ErrorKind::DisplayHelp);
         assert_eq!(error.exit_code(), 2, "{line}");
-        assert!(error.to_string().contains(said), "{line}: {error}");
+        assert!(error.to_string().contains(expected), "{line}: {error}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! The verbs that all resource kinds share: list, show, set, edit, delete.
+//! The verbs that all resource kinds share: create, list, show, set, edit, delete.
 
 pub mod batch;
 pub mod delete;
@@ -7,8 +7,10 @@ pub mod list;
 pub mod logs;
 pub mod selector;
 pub mod set;
+pub mod standard;
 
 pub use delete::DeleteArgs;
 pub use list::ListArgs;
 pub use logs::LogArgs;
 pub use selector::Selector;
+pub use standard::{Help, NoFlags, Resource, StandardCommand};

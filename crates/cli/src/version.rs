@@ -1,12 +1,13 @@
 //! `novacron version`: the client version, and the server version if the server is reachable.
 
-use serde_json::{Value, json};
+use novacron_model::request::System;
+use serde_json::json;
 
+use crate::decode::decode;
 use crate::failure::Result;
 use crate::globals::Globals;
 use crate::output;
 use crate::session::Session;
-use crate::table::text;
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -17,13 +18,15 @@ pub async fn run(globals: &Globals) -> Result<()> {
         Err(_) => None,
     };
     let shown = json!({"client": VERSION, "server": server});
-    output::value(globals.output, &shown, || match &server {
-        Some(system) => format!("novacron {VERSION}\n{}", described(system)),
-        None => format!("novacron {VERSION}"),
+    output::value(globals.output, &shown, || {
+        match server.as_ref().and_then(|system| decode::<System>(system).ok()) {
+            Some(system) => format!("novacron {VERSION}\n{}", describe(&system)),
+            None => format!("novacron {VERSION}"),
+        }
     })
 }
 
-fn described(system: &Value) -> String {
-    let simulated = if system["simulated"] == true { ", simulated" } else { "" };
-    format!("server {} on node {}{simulated}", text(system, "/version"), text(system, "/node"))
+fn describe(system: &System) -> String {
+    let simulated = if system.simulated { ", simulated" } else { "" };
+    format!("server {} on node {}{simulated}", system.version, system.node)
 }

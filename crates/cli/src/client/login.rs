@@ -11,7 +11,7 @@ use crate::session::now;
 use crate::transport::Endpoint;
 
 /// An access token is refreshed this many milliseconds before it expires.
-const SPARE_MS: u64 = 60_000;
+const REFRESH_MARGIN_MS: u64 = 60_000;
 
 pub enum Credential {
     /// No credential: the unix socket identifies the caller, or the user has not signed in yet.
@@ -45,32 +45,32 @@ impl Login {
     async fn access(&self, endpoint: &Endpoint) -> Result<String> {
         let mut tokens = self.tokens.lock().await;
         if !is_fresh(&tokens) {
-            *tokens = self.renewed(endpoint).await?;
+            *tokens = self.refreshed(endpoint).await?;
         }
         Ok(tokens.access.clone())
     }
 
     /// Refreshes the tokens. It rereads the contexts file first, because another command may have
     /// refreshed them already. Two concurrent refreshes receive the same tokens.
-    async fn renewed(&self, endpoint: &Endpoint) -> Result<SessionTokens> {
+    async fn refreshed(&self, endpoint: &Endpoint) -> Result<SessionTokens> {
         let stored = |contexts: &Contexts| {
             contexts.contexts.get(&self.context).and_then(|context| context.session.clone())
         };
-        let newest = stored(&Contexts::load()?).ok_or_else(ended)?;
+        let newest = stored(&Contexts::load()?).ok_or_else(session_ended)?;
         if is_fresh(&newest) {
             return Ok(newest);
         }
         let call = ApiRequest::post("/v1/session/refresh", &json!({"refresh": newest.refresh}));
-        let answer = send_plain(endpoint, call).await;
-        let answer =
-            answer.map_err(|failure| if failure.exit == DENIED { ended() } else { failure })?;
-        let renewed = tokens(answer.value)?;
+        let response = send_plain(endpoint, call).await;
+        let response = response
+            .map_err(|failure| if failure.exit == DENIED { session_ended() } else { failure })?;
+        let refreshed = tokens(response.value)?;
         let mut contexts = Contexts::load()?;
         if let Some(context) = contexts.contexts.get_mut(&self.context) {
-            context.session = Some(renewed.clone());
+            context.session = Some(refreshed.clone());
             contexts.save()?;
         }
-        Ok(renewed)
+        Ok(refreshed)
     }
 }
 
@@ -83,9 +83,9 @@ pub fn tokens(session: Value) -> Result<SessionTokens> {
 }
 
 fn is_fresh(tokens: &SessionTokens) -> bool {
-    tokens.expires.since(now()) > SPARE_MS
+    tokens.expires.since(now()) > REFRESH_MARGIN_MS
 }
 
-fn ended() -> Failure {
+fn session_ended() -> Failure {
     Failure::new(DENIED, "your session has ended").hint("sign in again with `novacron login`")
 }

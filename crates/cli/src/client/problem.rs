@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_problem_keeps_its_words() {
+    fn problem_keeps_message_and_hint() {
         let body = br#"{"type":"about:blank","title":"Conflict","status":409,"code":"conflict",
             "detail":"VM \"web\" is running","hint":"stop it first","extra":1}"#;
         let failure = failure(StatusCode::CONFLICT, body);

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn events_may_be_torn_anywhere() {
+    fn events_parse_across_any_chunk_boundary() {
         let whole =
             "event: object\r\ndata: {\"a\":1}\r\nid: 7\r\n\r\n: ping\n\ndata: x\ndata: y\n\n";
         let expected =

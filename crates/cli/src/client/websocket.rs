@@ -35,29 +35,29 @@ const UNAUTHENTICATED: u16 = 4401;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CloseReason {
     /// The close reason prefixed with `: `, or empty if the server gave none.
-    pub words: String,
+    pub suffix: String,
     unauthenticated: bool,
 }
 
 impl CloseReason {
     pub fn of(frame: Option<CloseFrame>) -> Self {
         let Some(frame) = frame else { return Self::silent() };
-        let words = Some(&*frame.reason).filter(|reason| !reason.is_empty());
+        let suffix = Some(&*frame.reason).filter(|reason| !reason.is_empty());
         Self {
-            words: words.map(|reason| format!(": {reason}")).unwrap_or_default(),
+            suffix: suffix.map(|reason| format!(": {reason}")).unwrap_or_default(),
             unauthenticated: u16::from(frame.code) == UNAUTHENTICATED,
         }
     }
 
     /// A connection that closed without a reason.
     pub fn silent() -> Self {
-        Self { words: String::new(), unauthenticated: false }
+        Self { suffix: String::new(), unauthenticated: false }
     }
 
     /// Formats the message that `what` was closed. It is an error if the credential is no longer
     /// valid.
-    pub fn conclude(&self, what: &str) -> Result<String> {
-        let sentence = format!("{what} was closed{}", self.words);
+    pub fn into_message(&self, what: &str) -> Result<String> {
+        let sentence = format!("{what} was closed{}", self.suffix);
         if self.unauthenticated {
             return Err(Failure::new(DENIED, sentence).hint("reconnect with a valid token"));
         }

@@ -1,14 +1,16 @@
 //! `cluster balance`: proposes and applies migrations that balance load across nodes.
 
 use clap::Args;
-use serde_json::{Value, json};
+use novacron_model::compute::balance::{Balance, Move};
+use novacron_model::{Object, Task};
+use serde_json::json;
 
 use crate::args::{WaitArgs, put};
 use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::{Session, now};
 use crate::table::{self, Column, text};
-use crate::{output, task};
+use crate::task;
 
 const PATH: &str = "/v1/cluster/balance";
 
@@ -24,43 +26,43 @@ pub struct BalanceArgs {
     wait: WaitArgs,
 }
 
-const MOVES: &[Column] = &[
-    Column::new("VM", |each, _| text(each, "/vm/name")),
-    Column::new("Project", |each, _| text(each, "/vm/project")),
-    Column::new("From", |each, _| text(each, "/from")),
-    Column::new("To", |each, _| text(each, "/to")),
-    Column::new("Imbalance after", |each, _| share(&each["predicted"])).right(),
+const MOVES: &[Column<Move>] = &[
+    Column::new("VM", |entry| text(&entry.vm.name)),
+    Column::new("Project", |entry| text(&entry.vm.project)),
+    Column::new("From", |entry| text(&entry.from)),
+    Column::new("To", |entry| text(&entry.to)),
+    Column::number("Imbalance after", |entry| format_thousandths(entry.predicted)),
 ];
 
 pub async fn run(session: &Session, args: &BalanceArgs) -> Result<()> {
     if !args.apply {
         let query = args.gain.map_or_else(String::new, |gain| format!("?gain={gain}"));
         let balance = session.client.get(&format!("{PATH}{query}")).await?;
-        return output::value(session.format, &balance, || format_proposal(&balance));
+        return session.print(&balance, format_proposal);
     }
     let mut body = json!({});
     put(&mut body, "gain", args.gain);
-    let answer = session.client.call(ApiRequest::post(PATH.to_owned(), &body)).await?;
-    let Some(id) = answer.task.clone().filter(|_| !args.wait.no_wait) else {
-        return task::wait_and_report(session, answer, &args.wait, "", None).await;
+    let response = session.client.call(ApiRequest::post(PATH.to_owned(), &body)).await?;
+    let Some(id) = response.task.clone().filter(|_| !args.wait.no_wait) else {
+        return task::wait_and_report(session, response, &args.wait, "", None).await;
     };
     let done = task::done(session, &id, args.wait.timeout).await?;
-    session.report(&text(&done, "/status/balance/summary"), &done)
+    session.print(&done, |task: &Object<Task>| {
+        text(&task.status.balance.as_ref().map(|balance| &balance.summary))
+    })
 }
 
-fn format_proposal(balance: &Value) -> String {
-    let moves = balance["moves"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let summary = text(balance, "/summary");
+fn format_proposal(balance: &Balance) -> String {
+    let Balance { summary, moves, .. } = balance;
     if moves.is_empty() {
-        return summary;
+        return summary.clone();
     }
     format!("{summary}\n\n{}\n\nadd --apply to migrate", table::list(MOVES, moves, now()))
 }
 
 /// Formats thousandths as a percentage: `5.9 %`.
-fn share(thousandths: &Value) -> String {
-    let share = thousandths.as_u64().unwrap_or(0);
-    format!("{}.{} %", share / 10, share % 10)
+fn format_thousandths(thousandths: u32) -> String {
+    format!("{}.{} %", thousandths / 10, thousandths % 10)
 }
 
 /// Parses a percentage written as `10%` or `10`.
@@ -74,13 +76,14 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
+    use crate::decode::decode;
 
     #[test]
-    fn moves_are_listed_with_what_they_gain() {
-        let vm = json!({"name": "web", "project": "team"});
-        let each = json!({"vm": vm, "from": "a", "to": "b", "predicted": 59});
-        let balance =
-            json!({"summary": "1 move brings the imbalance from 41.9 % to 5.9 %", "moves": [each]});
+    fn moves_show_the_predicted_imbalance() {
+        let vm = json!({"kind": "vm", "uid": uuid::Uuid::nil(), "name": "web", "project": "team"});
+        let entry = json!({"vm": vm, "from": "a", "to": "b", "predicted": 59});
+        let balance = json!({"summary": "1 move brings the imbalance from 41.9 % to 5.9 %",
+            "before": 419, "predicted": 59, "moves": [entry]});
         expect![[r"
             1 move brings the imbalance from 41.9 % to 5.9 %
 
@@ -88,7 +91,7 @@ mod tests {
             web  team     a     b             5.9 %
 
             add --apply to migrate"]]
-        .assert_eq(&format_proposal(&balance));
+        .assert_eq(&format_proposal(&decode(&balance).unwrap()));
         assert_eq!([percent("10%"), percent("7")], [Ok(10), Ok(7)]);
         assert!(percent("0").is_err() && percent("much").is_err());
     }

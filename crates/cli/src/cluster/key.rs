@@ -1,19 +1,20 @@
 //! `novacron cluster key …`: shows and rotates the data key that encrypts secrets.
 
 use clap::Subcommand;
+use novacron_model::cluster::keyring::KeyStatus;
 use serde_json::json;
 
 use crate::client::ApiRequest;
 use crate::failure::Result;
+use crate::prompt;
 use crate::session::{Session, now};
 use crate::table::{self, Column, seconds, text};
-use crate::{output, prompt};
 
-const DETAIL_COLUMNS: &[Column] = &[
-    Column::new("Key", |key, _| text(key, "/id")),
-    Column::new("Since", |key, _| seconds(&text(key, "/since"))),
-    Column::new("Secrets", |key, _| text(key, "/secrets")),
-    Column::new("Stale secrets", |key, _| text(key, "/stale")),
+const DETAIL_COLUMNS: &[Column<KeyStatus>] = &[
+    Column::new("Key", |key| text(&key.id)),
+    Column::new("Since", |key| seconds(key.since)),
+    Column::new("Secrets", |key| text(&key.secrets)),
+    Column::new("Stale secrets", |key| text(&key.stale)),
 ];
 
 #[derive(Debug, Clone, Subcommand)]
@@ -37,5 +38,5 @@ pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
         }
     };
     let key = session.client.call(call).await?.value;
-    output::value(session.format, &key, || table::detail_view(DETAIL_COLUMNS, &key, now()))
+    session.print(&key, |key| table::detail_view(DETAIL_COLUMNS, key, now()))
 }

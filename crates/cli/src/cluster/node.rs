@@ -6,7 +6,8 @@ mod guests;
 mod maintenance;
 
 use clap::{Args, Subcommand};
-use novacron_model::{Bytes, Node};
+use novacron_model::cluster::node::HypervisorReport;
+use novacron_model::{Bytes, Node, Object};
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, put, typed};
@@ -14,35 +15,45 @@ use crate::failure::Result;
 use crate::monitoring::metrics;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, NONE, age, labels, size, text};
+use crate::table::{Column, lines, size, text};
 use crate::verbs::{ListArgs, LogArgs, edit, list, logs, set};
 
-pub const NOUN: ResourceKind = ResourceKind::of::<Node>(&[
-    Column::new("Name", |node, _| text(node, "/meta/name")),
-    Column::new("State", |node, _| text(node, "/status/state")),
-    Column::new("VMs", |node, _| text(node, "/status/allocated/vms")).right(),
-    Column::list_only("CPUs allocated", |node, _| capacity::summary(capacity::cpus(node))),
-    Column::list_only("Memory allocated", |node, _| capacity::summary(capacity::memory(node))),
-    Column::detail("CPUs", |node, _| capacity::detail(capacity::cpus(node))),
-    Column::detail("Memory", |node, _| capacity::detail(capacity::memory(node))),
-    Column::new("Version", |node, _| text(node, "/status/report/version")),
-    Column::detail("Hypervisor", |node, _| hypervisors(node)),
-    Column::detail("Uptime", |node, now| age(node, "/status/report/started", now)),
-    Column::detail("State since", |node, _| text(node, "/status/health/since")),
-    Column::detail("Hostname", |node, _| text(node, "/status/report/hostname")),
-    Column::detail("CPU", |node, _| text(node, "/status/report/cpu_model")),
-    Column::detail("Guest CPU model", |node, _| guests_cpu(node)),
-    Column::detail("NUMA cells", |node, _| cells(node)),
-    Column::detail("CPU overcommit", |node, _| text(node, "/spec/cpu_overcommit")),
-    Column::detail("Memory overcommit", |node, _| text(node, "/spec/memory_overcommit")),
-    Column::detail("Memory reserved", |node, _| size(node, "/spec/memory_reserved")),
-    Column::detail("Zone", |node, _| text(node, "/spec/zone")),
-    Column::detail("Accelerator reason", |node, _| reasons(node)),
-    Column::detail("Guests", |node, _| held(node)),
-    Column::detail("Maintenance", |node, _| maintenance::format_plan(node)),
-    Column::detail("Warnings", |node, _| remarks(node)),
-    Column::detail("Labels", |node, _| labels(node)),
-    Column::detail("UID", |node, _| text(node, "/meta/uid")),
+pub const NOUN: ResourceKind<Node> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("State", |node| text(&node.status.state)),
+    Column::number("VMs", |node| text(&node.status.allocated.vms)),
+    Column::list_only("CPUs allocated", |node| capacity::summary(capacity::cpus(node))),
+    Column::list_only("Memory allocated", |node| capacity::summary(capacity::memory(node))),
+    Column::detail("CPUs", |node| capacity::detail(capacity::cpus(node))),
+    Column::detail("Memory", |node| capacity::detail(capacity::memory(node))),
+    Column::new("Version", |node| text(&node.status.report.as_ref().map(|report| &report.version))),
+    Column::detail("Hypervisor", hypervisors),
+    Column::unlisted(Column::elapsed("Uptime", |node| Some(node.status.report.as_ref()?.started))),
+    Column::detail("State since", |node| {
+        text(&node.status.health.as_ref().map(|health| &health.since))
+    }),
+    Column::detail("Hostname", |node| {
+        text(&node.status.report.as_ref().map(|report| &report.hostname))
+    }),
+    Column::detail("CPU", |node| {
+        text(&node.status.report.as_ref().map(|report| &report.cpu_model))
+    }),
+    Column::detail("Guest CPU model", guest_cpu_models),
+    Column::detail("NUMA cells", cells),
+    Column::detail("CPU overcommit", |node| text(&node.spec.cpu_overcommit)),
+    Column::detail("Memory overcommit", |node| text(&node.spec.memory_overcommit)),
+    Column::detail("Memory reserved", |node| size(node.spec.memory_reserved)),
+    Column::detail("Zone", |node| text(&node.spec.zone)),
+    Column::detail("Accelerator reason", accelerator_reasons),
+    Column::detail("Guests", guest_hold),
+    Column::detail("Maintenance", |node| {
+        maintenance::format_plan(node.status.maintenance.as_ref())
+    }),
+    Column::detail("Warnings", |node| {
+        text(&node.status.report.as_ref().map(|report| report.remarks.join("\n")))
+    }),
+    Column::LABELS,
+    Column::UID,
 ]);
 
 #[derive(Debug, Clone, Subcommand)]
@@ -119,8 +130,8 @@ pub struct SetArgs {
 
 pub async fn run(session: &Session, command: NodeCommand) -> Result<()> {
     match command {
-        NodeCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
-        NodeCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
+        NodeCommand::List(args) => list::list(session, &NOUN, &args).await,
+        NodeCommand::Show { name } => session.show(&NOUN, &name).await,
         NodeCommand::Top => metrics::nodes(session).await,
         NodeCommand::Metrics { name } => metrics::print_last_hour(session, &NOUN, &name).await,
         NodeCommand::Logs { name, log } => {
@@ -145,88 +156,87 @@ pub async fn run(session: &Session, command: NodeCommand) -> Result<()> {
     }
 }
 
-fn held(node: &Value) -> String {
-    let at = |pointer: &str| node.pointer(pointer).cloned().unwrap_or_default();
-    let now = at("/status/hold/boot_id") == at("/status/report/boot_id");
-    if at("/status/hold").is_null() || at("/status/hold/released") == true || !now {
-        return "may run".to_owned();
+fn guest_hold(node: &Object<Node>) -> String {
+    match node.status.held() {
+        Some(hold) => format!("held stopped since {}", hold.since),
+        None => "may run".to_owned(),
     }
-    format!("held stopped since {}", text(node, "/status/hold/since"))
 }
 
-fn each(node: &Value, pointer: &str, say: impl Fn(&Value) -> String, between: &str) -> String {
-    let items = node.pointer(pointer).and_then(Value::as_array);
-    let said: Vec<String> = items.into_iter().flatten().map(say).collect();
-    if said.is_empty() { NONE.to_owned() } else { said.join(between) }
+fn per_driver(
+    node: &Object<Node>,
+    separator: &str,
+    format: fn(&HypervisorReport) -> String,
+) -> String {
+    let drivers = node.status.report.iter().flat_map(|report| &report.hypervisors);
+    text(&drivers.map(format).collect::<Vec<_>>().join(separator))
 }
 
 /// `qemu 7.2.9 (tcg)`
-fn hypervisors(node: &Value) -> String {
-    let say = |driver: &Value| {
-        let name = [text(driver, "/driver"), text(driver, "/version")].join(" ");
-        format!("{name} ({})", text(driver, "/accelerator"))
-    };
-    each(node, "/status/report/hypervisors", say, ", ")
+fn hypervisors(node: &Object<Node>) -> String {
+    per_driver(node, ", ", |driver| {
+        format!("{} {} ({})", driver.driver, text(&driver.version), text(&driver.accelerator))
+    })
 }
 
 /// `x86-64-v3 adx aes`
-fn guests_cpu(node: &Value) -> String {
-    let say =
-        |driver: &Value| driver.get("cpu").map(crate::compute::vm::features).unwrap_or_default();
-    each(node, "/status/report/hypervisors", say, ", ")
+fn guest_cpu_models(node: &Object<Node>) -> String {
+    per_driver(node, ", ", |driver| {
+        driver.cpu.as_ref().map(ToString::to_string).unwrap_or_default()
+    })
 }
 
 /// Formats each NUMA cell with its allocation, if tracked:
 /// `0: CPUs 0-7 (2-5 pinned), 12 GiB / 31.5 GiB`.
-fn cells(node: &Value) -> String {
-    let used = |cell: &Value| {
-        let used = node.pointer("/status/cells")?.as_array()?;
-        used.iter().find(|each| each["cell"] == cell["cell"])
-    };
-    let say = |cell: &Value| {
-        let (mut cpus, mut memory) = (text(cell, "/cpus"), size(cell, "/memory"));
-        if let Some(used) = used(cell) {
-            memory = allocated_of_total(&size(used, "/memory"), &size(used, "/memory_max"));
-            if let Some(pinned) = used["pinned"].as_str().filter(|pinned| !pinned.is_empty()) {
-                cpus = format!("{cpus} ({pinned} pinned)");
+fn cells(node: &Object<Node>) -> String {
+    let cells = node.status.report.iter().flat_map(|report| &report.cells);
+    lines(cells.map(|cell| {
+        let (mut cpus, mut memory) = (text(&cell.cpus), size(cell.memory));
+        if let Some(used) = node.status.cells.iter().find(|used| used.cell == cell.cell) {
+            memory = format!("{} / {}", used.memory, used.memory_max);
+            if !used.pinned.is_empty() {
+                cpus = format!("{cpus} ({} pinned)", used.pinned);
             }
         }
-        format!("{}: CPUs {cpus}, {memory}", text(cell, "/cell"))
-    };
-    each(node, "/status/report/cells", say, "\n")
+        format!("{}: CPUs {cpus}, {memory}", cell.cell)
+    }))
 }
 
-fn reasons(node: &Value) -> String {
-    each(node, "/status/report/hypervisors", |driver| text(driver, "/reason"), "\n")
-}
-
-fn remarks(node: &Value) -> String {
-    let say = |remark: &Value| remark.as_str().unwrap_or_default().to_owned();
-    each(node, "/status/report/remarks", say, "\n")
-}
-
-/// Formats `allocated / total`.
-fn allocated_of_total(promised: &str, there: &str) -> String {
-    if there == NONE { NONE.to_owned() } else { format!("{promised} / {there}") }
+fn accelerator_reasons(node: &Object<Node>) -> String {
+    per_driver(node, "\n", |driver| text(&driver.reason))
 }
 
 #[cfg(test)]
 mod tests {
+    use novacron_model::cluster::node::CellUse;
+
     use super::*;
+    use crate::decode::fixture;
+
+    /// A node with 16 CPUs and 64 GiB in two NUMA cells.
+    pub fn node() -> Object<Node> {
+        let cell =
+            |cell: u32, cpus: &str| json!({"cell": cell, "cpus": cpus, "memory": Bytes::gib(32)});
+        fixture(json!({
+            "spec": {"cpu_overcommit": 4.0, "memory_overcommit": 1.0, "memory_reserved": 1 << 30},
+            "status": {
+                "report": {"version": "0.1.0", "hostname": "n1", "boot_id": "b", "cpus": 16,
+                    "started": "1970-01-01T00:00:00Z", "cpu_model": "", "memory": Bytes::gib(64),
+                    "hypervisors": [], "cells": [cell(0, "0-7"), cell(1, "8-15")]},
+                "allocated": {"vms": 3, "cpu": 14_000, "memory": Bytes::gib(8)},
+            },
+        }))
+    }
 
     #[test]
-    fn cells_say_what_vms_hold_of_them() {
-        let gib = |count: u64| count << 30;
-        let node = json!({"status": {
-            "report": {"cells": [
-                {"cell": 0, "cpus": "0-7", "memory": gib(32)}, {"cell": 1, "cpus": "8-15", "memory": gib(32)}]},
-            "cells": [
-                {"cell": 0, "memory": gib(12), "memory_max": gib(31), "pinned": "2-5"},
-                {"cell": 1, "memory": 0, "memory_max": gib(31), "pinned": ""}]}});
-        let lines = "0: CPUs 0-7 (2-5 pinned), 12 GiB / 31 GiB\n1: CPUs 8-15, 0 B / 31 GiB";
-        assert_eq!(cells(&node), lines);
-        let plain = json!({"status": {"report": {"cells": [
-            {"cell": 0, "cpus": "0-1", "memory": gib(8)}]}}});
-        assert_eq!(cells(&plain), "0: CPUs 0-1, 8 GiB");
+    fn numa_cells_show_their_allocation() {
+        let mut node = node();
+        assert_eq!(cells(&node), "0: CPUs 0-7, 32 GiB\n1: CPUs 8-15, 32 GiB");
+        let unused = CellUse { cell: 1, memory_max: Bytes::gib(31), ..CellUse::default() };
+        let pinned = "2-5".parse().unwrap();
+        node.status.cells =
+            vec![CellUse { cell: 0, memory: Bytes::gib(12), pinned, ..unused.clone() }, unused];
+        let expected = "0: CPUs 0-7 (2-5 pinned), 12 GiB / 31 GiB\n1: CPUs 8-15, 0 B / 31 GiB";
+        assert_eq!(cells(&node), expected);
     }
 }

@@ -3,28 +3,29 @@
 use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
-use novacron_model::cluster::join_token::JoinTokenStatus;
-use novacron_model::{JoinToken, Seconds};
-use serde_json::{Value, json};
+use novacron_model::cluster::join_token::JoinTokenSpec;
+use novacron_model::{JoinToken, Object, Seconds};
+use serde_json::json;
 
 use crate::args::{LabelArgs, draft, put, typed};
+use crate::decode::decode_field;
 use crate::failure::Result;
 use crate::output;
 use crate::resource_kind::ResourceKind;
 use crate::session::{Session, now};
-use crate::table::{Column, NONE, age, text};
+use crate::table::{Column, text};
 use crate::verbs::selector::Selector;
 use crate::verbs::{DeleteArgs, ListArgs, delete, list};
 
-pub const NOUN: ResourceKind = ResourceKind::of::<JoinToken>(&[
-    Column::new("Name", |token, _| text(token, "/meta/name")),
-    Column::new("Role", |token, _| text(token, "/spec/role")),
-    Column::new("Used by", |token, _| text(token, "/status/used/member")),
-    Column::new("Uses", |token, _| uses(token)),
-    Column::new("Description", |token, _| text(token, "/spec/description")),
-    Column::new("Expires", |token, _| text(token, "/spec/expires")),
-    Column::new("By", |token, _| text(token, "/meta/owner")),
-    Column::new("Age", |token, now| age(token, "/meta/created", now)).right(),
+pub const NOUN: ResourceKind<JoinToken> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("Role", |token| text(&token.spec.role)),
+    Column::new("Used by", |token| text(&token.status.used.as_ref().map(|used| &used.member))),
+    Column::new("Uses", uses),
+    Column::new("Description", |token| text(&token.spec.description)),
+    Column::new("Expires", |token| text(&token.spec.expires)),
+    Column::new("By", |token| text(&token.meta.owner)),
+    Column::AGE,
 ]);
 
 #[derive(Debug, Clone, Subcommand)]
@@ -66,10 +67,10 @@ pub struct CreateArgs {
 pub async fn run(session: &Session, command: TokenCommand) -> Result<()> {
     match command {
         TokenCommand::Create(args) => create(session, args).await,
-        TokenCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
+        TokenCommand::List(args) => list::list(session, &NOUN, &args).await,
         TokenCommand::Delete { names, yes } => {
-            let chosen = Selector::named(names);
-            let args = DeleteArgs { chosen, yes, ..DeleteArgs::default() };
+            let selector = Selector::named(names);
+            let args = DeleteArgs { selector, yes, ..DeleteArgs::default() };
             delete::delete(session, &NOUN, &args).await
         }
     }
@@ -83,18 +84,16 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
     put(&mut spec, "expires", args.ttl.map(|life| now().plus(life).to_string()));
     put(&mut spec, "loopback", args.loopback.then_some(true));
     let draft = draft(&fresh_name(), &LabelArgs::default(), &spec);
-    let answer = session.create(&NOUN, &draft).await?;
+    let response = session.create(&NOUN, &draft).await?;
     if session.is_table() && io::stderr().is_terminal() {
-        output::note(guidance(&answer.value));
+        output::note(guidance(&decode_field(&response.value, "spec").unwrap_or_default()));
     }
-    output::value(session.format, &answer.value, || text(&answer.value, "/secret"))
+    session.report(&decode_field::<String>(&response.value, "secret")?, &response.value)
 }
 
 /// Formats "2/5": nodes that have joined, and nodes that may.
-fn uses(token: &Value) -> String {
-    let status: JoinTokenStatus =
-        serde_json::from_value(token["status"].clone()).unwrap_or_default();
-    format!("{}/{}", status.uses().count(), token["spec"]["uses"].as_u64().unwrap_or(1))
+fn uses(token: &Object<JoinToken>) -> String {
+    format!("{}/{}", token.status.uses().count(), token.spec.uses.unwrap_or(1))
 }
 
 /// A random name: it is only needed to delete the token.
@@ -103,10 +102,9 @@ fn fresh_name() -> String {
     format!("join-{}", &random[..8])
 }
 
-fn guidance(token: &Value) -> String {
-    let until = text(token, "/spec/expires");
-    let until = if until == NONE { String::new() } else { format!(" until {until}") };
-    let nodes = match token["spec"]["uses"].as_u64() {
+fn guidance(spec: &JoinTokenSpec) -> String {
+    let until = spec.expires.map(|time| format!(" until {time}")).unwrap_or_default();
+    let nodes = match spec.uses {
         None | Some(1) => "one node".to_owned(),
         Some(uses) => format!("{uses} nodes"),
     };

@@ -1,13 +1,12 @@
 //! `novacron what-if`: dry runs of a node failure or drain.
 
 use clap::Subcommand;
-use serde_json::Value;
+use novacron_model::compute::placement::{Rehearsal, Rehearsed};
 
 use crate::cluster::node;
 use crate::failure::Result;
-use crate::output;
 use crate::session::{Session, now};
-use crate::table::{self, Column, NONE, text};
+use crate::table::{self, Column, text};
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum WhatIf {
@@ -25,11 +24,11 @@ pub enum WhatIf {
     },
 }
 
-const VMS: &[Column] = &[
-    Column::new("VM", |each, _| text(each, "/vm/name")),
-    Column::new("Project", |each, _| text(each, "/vm/project")),
-    Column::new("Target", |each, _| text(each, "/node")),
-    Column::new("Reason", |each, _| text(each, "/reason")),
+const VMS: &[Column<Rehearsed>] = &[
+    Column::new("VM", |entry| text(&entry.vm.name)),
+    Column::new("Project", |entry| text(&entry.vm.project)),
+    Column::new("Target", |entry| text(&entry.node)),
+    Column::new("Reason", |entry| text(&entry.reason)),
 ];
 
 pub async fn run(session: &Session, what: WhatIf) -> Result<()> {
@@ -38,17 +37,16 @@ pub async fn run(session: &Session, what: WhatIf) -> Result<()> {
         WhatIf::NodeDrained { name } => (name, "what-if-drained"),
     };
     let path = format!("{}/{what}", node::NOUN.path(&session.project, &name));
-    let rehearsal = session.client.get(&path).await?;
-    output::value(session.format, &rehearsal, || format_dry_run(&rehearsal))
+    let dry_run = session.client.get(&path).await?;
+    session.print(&dry_run, format_dry_run)
 }
 
-fn format_dry_run(rehearsal: &Value) -> String {
-    let vms = rehearsal["vms"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let summary = text(rehearsal, "/summary");
+fn format_dry_run(dry_run: &Rehearsal) -> String {
+    let Rehearsal { summary, vms } = dry_run;
     if vms.is_empty() {
-        return summary;
+        return summary.clone();
     }
-    let stuck = vms.iter().any(|each| text(each, "/reason") != NONE);
+    let stuck = vms.iter().any(|entry| entry.reason.is_some());
     let columns = if stuck { VMS } else { &VMS[..3] };
     format!("{summary}\n\n{}", table::list(columns, vms, now()))
 }
@@ -59,20 +57,27 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::decode::decode;
 
     #[test]
-    fn who_finds_no_other_node_says_why() {
-        let mut rehearsal = json!({"summary": "1 of 2 VMs of node \"n1\" would fit on no other node", "vms": [
-            {"vm": {"name": "db", "project": "default"}, "reason": "volume \"data\" is on node \"n1\""},
-            {"vm": {"name": "web", "project": "team"}, "node": "n2"}]});
+    fn unplaceable_vm_shows_its_reason() {
+        let vm = |name: &str, project: &str| {
+            let uid = uuid::Uuid::nil();
+            json!({"kind": "vm", "name": name, "project": project, "uid": uid})
+        };
+        let mut dry_run: Rehearsal = decode(&json!({
+            "summary": "1 of 2 VMs of node \"n1\" would fit on no other node", "vms": [
+            {"vm": vm("db", "default"), "reason": "volume \"data\" is on node \"n1\""},
+            {"vm": vm("web", "team"), "node": "n2"}]}))
+        .unwrap();
         expect![[r#"
             1 of 2 VMs of node "n1" would fit on no other node
 
             VM   PROJECT  TARGET  REASON
             db   default  -       volume "data" is on node "n1"
             web  team     n2      -"#]]
-        .assert_eq(&format_dry_run(&rehearsal));
-        rehearsal["vms"].as_array_mut().unwrap().remove(0);
-        assert!(format_dry_run(&rehearsal).ends_with("TARGET\nweb  team     n2"));
+        .assert_eq(&format_dry_run(&dry_run));
+        dry_run.vms.remove(0);
+        assert!(format_dry_run(&dry_run).ends_with("TARGET\nweb  team     n2"));
     }
 }

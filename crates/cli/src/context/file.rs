@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spoilt_file_is_named() {
+    fn corrupt_file_error_names_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("contexts.toml");
         assert_eq!(Contexts::load_from(&path).unwrap(), Contexts::default());

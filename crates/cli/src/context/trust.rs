@@ -36,13 +36,13 @@ pub async fn authority(address: &Address, expected: Option<&str>) -> Result<Opti
             )
             .hint(format!("its certificate authority has the SHA-256 fingerprint {found}")));
         }
-        None => ask(address, &found)?,
+        None => confirm_fingerprint(address, &found)?,
     }
     // Only the first certificate was verified, so the rest of the file is not trusted.
     Ok(Some(tls::pem(&certificates[0])))
 }
 
-fn ask(address: &Address, found: &str) -> Result<()> {
+fn confirm_fingerprint(address: &Address, found: &str) -> Result<()> {
     output::note(format!(
         "{} presents a certificate authority with the SHA-256 fingerprint\n  {found}\n\
          Compare it with the fingerprint that the daemon printed at startup.",

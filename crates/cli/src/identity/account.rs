@@ -2,14 +2,14 @@
 
 use clap::Subcommand;
 use http::Method;
+use novacron_model::identity::session::{RecoveryCodes, SecondFactorOffer};
 use serde_json::{Value, json};
 
 use crate::client::ApiRequest;
+use crate::decode::decode;
 use crate::failure::{Failure, Result};
-use crate::output;
-use crate::prompt;
 use crate::session::Session;
-use crate::table::text;
+use crate::{output, prompt};
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum AccountCommand {
@@ -32,53 +32,48 @@ pub async fn run(session: &Session, command: AccountCommand) -> Result<()> {
             let password = prompt::hidden("Password: ", "password")?;
             let code = prompt::hidden("2FA code or recovery code: ", "code")?;
             let choice = json!({"password": password, "second_factor": code});
-            let answer = choose(session, &choice).await?;
-            session.report("two-factor authentication is disabled", &answer)
+            let response = set_second_factor(session, &choice).await?;
+            session.report("two-factor authentication is disabled", &response)
         }
     }
 }
 
 async fn change_password(session: &Session) -> Result<()> {
-    let present = prompt::hidden("Current password: ", "current password")?;
+    let current = prompt::hidden("Current password: ", "current password")?;
     let new = prompt::hidden("New password: ", "new password")?;
     if prompt::is_terminal() && prompt::hidden("Repeat password: ", "new password")? != new {
         return Err(Failure::usage("the passwords do not match; nothing was changed"));
     }
-    let body = json!({"password": present, "new_password": new});
+    let body = json!({"password": current, "new_password": new});
     session.client.call(ApiRequest::post("/v1/session/password", &body)).await?;
     output::line("password changed; your other sessions are signed out")
 }
 
 async fn add_second_factor(session: &Session) -> Result<()> {
-    let offer = session.client.get("/v1/session/second-factor").await?;
-    let secret = text(&offer, "/secret");
-    let rows: Vec<&str> =
-        offer["qr"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    output::note(picture(&rows));
+    let offer: SecondFactorOffer = decode(&session.client.get("/v1/session/second-factor").await?)?;
+    let secret = offer.secret;
+    output::note(render_qr_code(&offer.qr.iter().map(String::as_str).collect::<Vec<_>>()));
     output::note(format!(
         "scan this QR code with an authenticator app, or enter this secret: {secret}"
     ));
     let code = prompt::hidden("Code from the app: ", "code")?;
     let password = prompt::hidden("Password: ", "password")?;
     let choice = json!({"password": password, "secret": secret, "code": code});
-    let answer = choose(session, &choice).await?;
+    let response = set_second_factor(session, &choice).await?;
     if session.is_table() {
         output::note("save these recovery codes; each works once, and they are not shown again:");
     }
-    output::value(session.format, &answer, || {
-        let codes = answer["codes"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        codes.collect::<Vec<_>>().join("\n")
-    })
+    session.print(&response, |recovery: &RecoveryCodes| recovery.codes.join("\n"))
 }
 
-async fn choose(session: &Session, choice: &Value) -> Result<Value> {
+async fn set_second_factor(session: &Session, choice: &Value) -> Result<Value> {
     let call = ApiRequest::new(Method::PUT, "/v1/session/second-factor").json(choice);
     Ok(session.client.call(call).await?.value)
 }
 
 /// Renders a QR code with half-block characters, light on dark to suit most terminals, including
 /// the quiet zone that scanners need.
-fn picture(rows: &[&str]) -> String {
+fn render_qr_code(rows: &[&str]) -> String {
     const BORDER: usize = 2;
     let size = rows.len();
     let light = |x: usize, y: usize| {
@@ -112,6 +107,6 @@ mod tests {
             ██ ▄ ██
             ██▄▄███
             ▀▀▀▀▀▀▀"]]
-        .assert_eq(&picture(&["###", "# #", "## "]));
+        .assert_eq(&render_qr_code(&["###", "# #", "## "]));
     }
 }

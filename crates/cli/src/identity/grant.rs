@@ -1,31 +1,32 @@
 //! `novacron grant …`: RBAC role bindings. `novacron role grant` creates them.
 
 use clap::Subcommand;
-use novacron_model::Grant;
-use serde_json::Value;
+use novacron_model::{Grant, Name, Object, ProjectName};
 
 use crate::failure::Result;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, age, text};
+use crate::table::{Column, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, list};
 
-pub const NOUN: ResourceKind = ResourceKind::of::<Grant>(&[
-    Column::new("User", |grant, _| text(grant, "/spec/user/name")),
-    Column::new("Role", |grant, _| text(grant, "/spec/role")),
-    Column::new("Scope", |grant, _| place(grant)),
-    Column::new("By", |grant, _| text(grant, "/meta/owner")),
-    Column::new("Age", |grant, now| age(grant, "/meta/created", now)).right(),
-    Column::detail("Grant", |grant, _| text(grant, "/meta/name")),
+pub const NOUN: ResourceKind<Grant> = ResourceKind::new(&[
+    Column::new("User", |grant| text(&grant.spec.user.name)),
+    Column::new("Role", |grant| text(&grant.spec.role)),
+    Column::new("Scope", |grant| {
+        format_scope(grant.spec.project.as_ref(), grant.spec.organization.as_ref())
+    }),
+    Column::new("By", |grant| text(&grant.meta.owner)),
+    Column::AGE,
+    Column::detail("Grant", |grant| text(&grant.meta.name)),
 ]);
 
 /// Formats the scope of a grant: `project "team"`.
-pub fn place(grant: &Value) -> String {
-    let named = ["project", "organization"].iter().find_map(|kind| {
-        let name = grant["spec"][*kind].as_str()?;
-        Some(format!("{kind} \"{name}\""))
-    });
-    named.unwrap_or_else(|| "the whole system".to_owned())
+pub fn format_scope(project: Option<&ProjectName>, organization: Option<&Name>) -> String {
+    match (project, organization) {
+        (Some(name), _) => format!("project \"{name}\""),
+        (None, Some(name)) => format!("organization \"{name}\""),
+        (None, None) => "the whole system".to_owned(),
+    }
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -51,12 +52,11 @@ pub enum GrantCommand {
 pub async fn run(session: &Session, command: GrantCommand) -> Result<()> {
     match command {
         GrantCommand::List { list: args, user } => {
-            let of = |grant: &Value| {
-                user.as_ref().is_none_or(|user| text(grant, "/spec/user/name") == *user)
-            };
-            list::list(session, &NOUN, &args, of).await
+            let filter =
+                user.map(|user| move |grant: &Object<Grant>| grant.spec.user.name.as_str() == user);
+            list::list_matching(session, &NOUN, &args, filter).await
         }
-        GrantCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
+        GrantCommand::Show { name } => session.show(&NOUN, &name).await,
         GrantCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
     }
 }

@@ -3,29 +3,38 @@
 use std::time::Duration;
 
 use clap::Args;
-use novacron_model::identity::provider::{PENDING, SLOW_DOWN};
-use serde_json::{Value, json};
+use novacron_model::identity::provider::{PENDING, SLOW_DOWN, SignInAttempt};
+use novacron_model::identity::session::Session as LoginSession;
+use serde_json::json;
 
 use crate::client::login::tokens;
 use crate::client::{ApiRequest, ApiResponse, Client};
 use crate::context::address::Address;
 use crate::context::file::{Context, Contexts};
 use crate::context::trust;
+use crate::decode::decode;
 use crate::failure::{DENIED, Failure, Result};
 use crate::globals::Globals;
-use crate::output;
-use crate::prompt;
 use crate::session::{LOCAL, Session, now};
 use crate::table::{self, Column, text};
+use crate::{output, prompt};
 
-const DETAIL_COLUMNS: &[Column] = &[
-    Column::new("User", |session, _| text(session, "/user")),
-    Column::new("Full name", |session, _| text(session, "/account/full_name")),
-    Column::new("Kind", |session, _| text(session, "/account/kind")),
-    Column::new("Provider", |session, _| text(session, "/account/provider")),
-    Column::new("Expires", |session, _| text(session, "/expires")),
-    Column::new("2FA since", |session, _| text(session, "/account/second_factor")),
-    Column::new("Recovery codes left", |session, _| text(session, "/account/recovery_codes")),
+const DETAIL_COLUMNS: &[Column<LoginSession>] = &[
+    Column::new("User", |session| text(&session.user)),
+    Column::new("Full name", |session| {
+        text(&session.account.as_ref().map(|account| &account.full_name))
+    }),
+    Column::new("Kind", |session| text(&session.account.as_ref().map(|account| &account.kind))),
+    Column::new("Provider", |session| {
+        text(&session.account.as_ref().map(|account| &account.provider))
+    }),
+    Column::new("Expires", |session| text(&session.expires)),
+    Column::new("2FA since", |session| {
+        text(&session.account.as_ref().map(|account| &account.second_factor))
+    }),
+    Column::new("Recovery codes left", |session| {
+        text(&session.account.as_ref().map(|account| &account.recovery_codes))
+    }),
 ];
 
 #[derive(Debug, Clone, Args)]
@@ -51,57 +60,59 @@ pub struct LoginArgs {
 pub async fn login(globals: &Globals, args: LoginArgs) -> Result<()> {
     let (name, mut context) = target(globals, &args, &Contexts::load()?).await?;
     let client = Client::new(context.endpoint()?, None);
-    let answer = match &args.provider {
-        Some(provider) => by_provider(&client, provider).await?,
-        None => by_password(&client, args).await?,
+    let response = match &args.provider {
+        Some(provider) => device_login(&client, provider).await?,
+        None => password_login(&client, args).await?,
     };
-    let who = text(&answer.value, "/user");
-    context.session = Some(tokens(answer.value)?);
+    let user = decode::<LoginSession>(&response.value)?.user;
+    context.session = Some(tokens(response.value)?);
     context.token = None;
     // Reload the file: another command may have changed it during the prompts.
     let mut contexts = Contexts::load()?;
     contexts.contexts.insert(name.clone(), context);
     contexts.current = Some(name.clone());
     contexts.save()?;
-    output::line(format!("signed in as {who}; context \"{name}\" is in use"))
+    output::line(format!("signed in as {user}; context \"{name}\" is in use"))
 }
 
-async fn by_password(client: &Client, args: LoginArgs) -> Result<ApiResponse> {
+async fn password_login(client: &Client, args: LoginArgs) -> Result<ApiResponse> {
     let user = match args.user {
         Some(user) => user,
         None => prompt::line("Name: ")?,
     };
     let password = prompt::hidden("Password: ", "password")?;
-    let mut asked = json!({"user": user, "password": password, "tokens": true});
+    let mut credentials = json!({"user": user, "password": password, "tokens": true});
     if let Some(code) = args.code {
-        asked["second_factor"] = code.into();
+        credentials["second_factor"] = code.into();
     }
-    match client.call(ApiRequest::post("/v1/session", &asked)).await {
+    match client.call(ApiRequest::post("/v1/session", &credentials)).await {
         Err(failure) if failure.field.as_deref() == Some("second_factor") => {
-            asked["second_factor"] = prompt::hidden("2FA code: ", "code")?.into();
-            client.call(ApiRequest::post("/v1/session", &asked)).await
+            credentials["second_factor"] = prompt::hidden("2FA code: ", "code")?.into();
+            client.call(ApiRequest::post("/v1/session", &credentials)).await
         }
-        answer => answer,
+        response => response,
     }
 }
 
 /// Runs the OAuth device flow: polls until the user approves at the provider or the attempt expires
 /// (RFC 8628, section 3.5).
-async fn by_provider(client: &Client, name: &str) -> Result<ApiResponse> {
+async fn device_login(client: &Client, name: &str) -> Result<ApiResponse> {
     let call = ApiRequest::post("/v1/session/attempts", &json!({"provider": name, "device": true}));
-    let begun = client.call(call).await?.value;
-    let [url, code] = ["/url", "/user_code"].map(|field| table::one_line(&text(&begun, field)));
+    let attempt: SignInAttempt = decode(&client.call(call).await?.value)?;
+    let (url, code) = (table::one_line(&attempt.url), table::one_line(&text(&attempt.user_code)));
     output::note(format!("open {url}\nand confirm the code {code}"));
-    let asked = json!({"provider": {"name": name, "attempt": begun["attempt"]}, "tokens": true});
-    let mut pause = Duration::from_secs(begun["interval"].as_u64().unwrap_or(0).clamp(1, 60));
+    let credentials =
+        json!({"provider": {"name": name, "attempt": attempt.attempt}, "tokens": true});
+    let mut pause =
+        Duration::from_secs(attempt.interval.map_or(0, |seconds| seconds.0).clamp(1, 60));
     loop {
         tokio::time::sleep(pause).await;
-        match client.call(ApiRequest::post("/v1/session", &asked)).await {
+        match client.call(ApiRequest::post("/v1/session", &credentials)).await {
             Err(failure) if failure.field.as_deref() == Some(PENDING) => {}
             Err(failure) if failure.field.as_deref() == Some(SLOW_DOWN) => {
                 pause += Duration::from_secs(5);
             }
-            answer => return answer,
+            response => return response,
         }
     }
 }
@@ -163,6 +174,6 @@ pub async fn logout(globals: &Globals) -> Result<()> {
 }
 
 pub async fn whoami(session: &Session) -> Result<()> {
-    let who: Value = session.client.get("/v1/session").await?;
-    output::value(session.format, &who, || table::detail_view(DETAIL_COLUMNS, &who, now()))
+    let current = session.client.get("/v1/session").await?;
+    session.print(&current, |current| table::detail_view(DETAIL_COLUMNS, current, now()))
 }

@@ -2,36 +2,40 @@
 
 use clap::{Args, Subcommand};
 use http::header::IF_MATCH;
-use novacron_model::Provider;
+use novacron_model::identity::provider::GroupRole;
+use novacron_model::{Object, Provider};
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put};
 use crate::client::ApiRequest;
+use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::identity::grant;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, NONE, age, joined, labels, text};
+use crate::table::{Column, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 use crate::{output, prompt};
 
-const NOUN: ResourceKind = ResourceKind::of::<Provider>(&[
-    Column::new("Name", |provider, _| text(provider, "/meta/name")),
-    Column::new("Issuer", |provider, _| text(provider, "/spec/issuer")),
-    Column::new("Organization", |provider, _| text(provider, "/spec/organization")),
-    Column::new("Users", |provider, _| text(provider, "/status/users")).right(),
-    Column::new("Age", |provider, now| age(provider, "/meta/created", now)).right(),
-    Column::detail("Kind", |provider, _| text(provider, "/spec/kind")),
-    Column::detail("Redirect URI", |provider, _| text(provider, "/status/redirect_uri")),
-    Column::detail("Client", |provider, _| text(provider, "/spec/client/id")),
-    Column::detail("Device client", |provider, _| text(provider, "/spec/device_client/id")),
-    Column::detail("Scopes", |provider, _| joined(provider, "/spec/scopes")),
-    Column::detail("Groups claim", |provider, _| text(provider, "/spec/groups_claim")),
-    Column::detail("Roles", |provider, _| {
-        let each: Vec<_> = roles(provider).iter().map(format_mapping).collect();
-        if each.is_empty() { NONE.to_owned() } else { each.join("; ") }
+const NOUN: ResourceKind<Provider> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("Issuer", |provider| text(&provider.spec.issuer)),
+    Column::new("Organization", |provider| text(&provider.spec.organization)),
+    Column::number("Users", |provider| text(&provider.status.users)),
+    Column::AGE,
+    Column::detail("Kind", |provider| text(&provider.spec.kind)),
+    Column::detail("Redirect URI", |provider| text(&provider.status.redirect_uri)),
+    Column::detail("Client", |provider| text(&provider.spec.client.id)),
+    Column::detail("Device client", |provider| {
+        text(&provider.spec.device_client.as_ref().map(|device_client| &device_client.id))
     }),
-    Column::detail("Labels", |provider, _| labels(provider)),
+    Column::detail("Scopes", |provider| text(&provider.spec.scopes)),
+    Column::detail("Groups claim", |provider| text(&provider.spec.groups_claim)),
+    Column::detail("Roles", |provider| {
+        let mappings: Vec<_> = provider.spec.roles.iter().map(format_mapping).collect();
+        text(&mappings.join("; "))
+    }),
+    Column::LABELS,
 ]);
 
 #[derive(Debug, Clone, Subcommand)]
@@ -132,8 +136,8 @@ pub async fn run(session: &Session, command: ProviderCommand) -> Result<()> {
             put(&mut spec, "organization", organization);
             create(session, &provider, &spec).await
         }
-        ProviderCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
-        ProviderCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
+        ProviderCommand::List(args) => list::list(session, &NOUN, &args).await,
+        ProviderCommand::Show { name } => session.show(&NOUN, &name).await,
         ProviderCommand::Set(args) => {
             set::set(session, &NOUN, &args.name, &args.labels, args.spec()?).await
         }
@@ -145,10 +149,12 @@ pub async fn run(session: &Session, command: ProviderCommand) -> Result<()> {
 /// Creates the provider and starts a trial sign-in, so that a wrong issuer is reported now rather
 /// than to the first user.
 async fn create(session: &Session, args: &ProviderArgs, spec: &Value) -> Result<()> {
-    let made = session.create(&NOUN, &draft(&args.name, &args.labels, spec)).await?.value;
-    let (called, uri) = (NOUN.display_name(&args.name), text(&made, "/status/redirect_uri"));
-    session
-        .report(&format!("{called} created; register this redirect URI there:\n{uri}"), &made)?;
+    let created = session.create(&NOUN, &draft(&args.name, &args.labels, spec)).await?.value;
+    let display_name = NOUN.display_name(&args.name);
+    session.print(&created, |provider: &Object<Provider>| {
+        let uri = text(&provider.status.redirect_uri);
+        format!("{display_name} created; register this redirect URI there:\n{uri}")
+    })?;
     let trial = ApiRequest::post("/v1/session/attempts", &json!({"provider": args.name}));
     if let Err(failure) = session.client.call(trial).await {
         output::note(format!("warning: {}", failure.message));
@@ -157,30 +163,28 @@ async fn create(session: &Session, args: &ProviderArgs, spec: &Value) -> Result<
 }
 
 /// Grants a role to a provider's group (`has`), or revokes it.
-pub async fn assign(session: &Session, name: &str, role: &Value, has: bool) -> Result<()> {
+pub async fn assign(session: &Session, name: &str, role: &Value, granted: bool) -> Result<()> {
     let path = NOUN.path("", name);
     let read = session.client.call(ApiRequest::get(&path)).await?;
-    let mut roles = roles(&read.value).to_vec();
-    if !has && !roles.contains(role) {
+    // The patch replaces the whole list, so it stays JSON to keep unknown fields.
+    let mut roles = read.value["spec"]["roles"].as_array().cloned().unwrap_or_default();
+    if !granted && !roles.contains(role) {
         let message = format!("group {} does not have role {} there", role["group"], role["role"]);
         return Err(
             Failure::new(NOT_FOUND, message).hint(format!("see `novacron provider show {name}`"))
         );
     }
     roles.retain(|other| other != role);
-    roles.extend(has.then(|| role.clone()));
+    roles.extend(granted.then(|| role.clone()));
     let call = ApiRequest::patch(path, &json!({"spec": {"roles": roles}}));
-    let answer = session.client.call(call.header(IF_MATCH, read.etag.unwrap_or_default())).await?;
-    let when = if has { "from the next sign-in" } else { "(revoked)" };
-    session.report(&format!("{} {when}", format_mapping(role)), &answer.value)
-}
-
-fn roles(provider: &Value) -> &[Value] {
-    provider["spec"]["roles"].as_array().map_or(&[], Vec::as_slice)
+    let response =
+        session.client.call(call.header(IF_MATCH, read.etag.unwrap_or_default())).await?;
+    let when = if granted { "from the next sign-in" } else { "(revoked)" };
+    session.report(&format!("{} {when}", format_mapping(&decode(role)?)), &response.value)
 }
 
 /// `group "ops" is admin of project "team"`
-fn format_mapping(role: &Value) -> String {
-    let place = grant::place(&json!({"spec": role}));
-    format!("group {} is {} of {place}", role["group"], text(role, "/role"))
+fn format_mapping(mapping: &GroupRole) -> String {
+    let scope = grant::format_scope(mapping.project.as_ref(), mapping.organization.as_ref());
+    format!("group {} is {} of {scope}", json!(mapping.group), mapping.role)
 }

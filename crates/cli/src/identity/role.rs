@@ -1,32 +1,67 @@
 //! `novacron role …`: RBAC roles, and granting and revoking them.
 
 use clap::{Args, Subcommand};
-use novacron_model::Role;
+use novacron_model::identity::grant::GrantSpec;
+use novacron_model::{Grant, Meta, Object, Role};
+use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, draft, put};
+use crate::args::put;
 use crate::client::ApiRequest;
+use crate::decode::decode_field;
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::identity::{grant, provider};
 use crate::output;
-use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, age, labels, text};
-use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
+use crate::table::{Column, text};
+use crate::verbs::{Help, ListArgs, Resource, StandardCommand, list};
 
-pub const NOUN: ResourceKind = ResourceKind::of::<Role>(&[
-    Column::new("Name", |role, _| text(role, "/meta/name")),
-    Column::new("Description", |role, _| text(role, "/spec/description")),
-    Column::new("Permissions", |role, _| permissions(role, " ")),
-    Column::new("Age", |role, now| age(role, "/meta/created", now)).right(),
-    Column::detail("Labels", |role, _| labels(role)),
-    Column::detail("Owner", |role, _| text(role, "/meta/owner")),
-]);
+impl Resource for Role {
+    const HELP: Help = Help {
+        placeholder: "ROLE",
+        create: "Create a custom role",
+        list: "List roles",
+        set: "Change a custom role's permissions, description or labels",
+        delete: "Delete roles that are not granted to anyone",
+    };
+    const COLUMNS: &'static [Column<Object<Self>>] = &[
+        Column::NAME,
+        Column::new("Description", |role| text(&role.spec.description)),
+        Column::new("Permissions", permissions),
+        Column::AGE,
+        Column::LABELS,
+        Column::OWNER,
+    ];
+    type Create = CreateFlags;
+    type Set = SetFlags;
+}
 
-fn permissions(role: &Value, between: &str) -> String {
-    let listed = role["spec"]["permissions"].as_array().into_iter().flatten();
-    let listed: Vec<&str> = listed.filter_map(Value::as_str).collect();
-    if listed.is_empty() { "fixed".to_owned() } else { listed.join(between) }
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct CreateFlags {
+    /// Permission to include (vm:start, vm:*, *:read); may be repeated
+    #[arg(long = "permission", value_name = "KIND:VERB", required = true)]
+    permissions: Vec<String>,
+    /// Description of the role
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct SetFlags {
+    /// Replace the role's permissions (vm:start, vm:*, *:read); may be repeated
+    #[arg(long = "permission", value_name = "KIND:VERB")]
+    permissions: Vec<String>,
+    /// Description of the role
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+}
+
+fn permissions(role: &Object<Role>) -> String {
+    if role.spec.permissions.is_empty() {
+        "fixed".to_owned()
+    } else {
+        role.spec.permissions.join(" ")
+    }
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -35,50 +70,8 @@ pub enum RoleCommand {
     Grant(GrantArgs),
     /// Revoke a role from a user or group
     Revoke(GrantArgs),
-    /// Create a custom role
-    Create {
-        /// Name of the role
-        #[arg(value_name = "ROLE")]
-        name: String,
-        /// Permission to include (vm:start, vm:*, *:read); may be repeated
-        #[arg(long = "permission", value_name = "KIND:VERB", required = true)]
-        permissions: Vec<String>,
-        /// Description of the role
-        #[arg(long, value_name = "TEXT")]
-        description: Option<String>,
-        #[command(flatten)]
-        labels: LabelArgs,
-    },
-    /// List roles
-    List(ListArgs),
-    /// Show one role
-    Show {
-        /// Name of the role
-        #[arg(value_name = "ROLE")]
-        name: String,
-    },
-    /// Change a custom role's permissions, description or labels
-    Set {
-        /// Name of the role
-        #[arg(value_name = "ROLE")]
-        name: String,
-        /// Replace the role's permissions (vm:start, vm:*, *:read); may be repeated
-        #[arg(long = "permission", value_name = "KIND:VERB")]
-        permissions: Vec<String>,
-        /// Description of the role
-        #[arg(long, value_name = "TEXT")]
-        description: Option<String>,
-        #[command(flatten)]
-        labels: LabelArgs,
-    },
-    /// Edit a role in your text editor
-    Edit {
-        /// Name of the role
-        #[arg(value_name = "ROLE")]
-        name: String,
-    },
-    /// Delete roles that are not granted to anyone
-    Delete(DeleteArgs),
+    #[command(flatten)]
+    Standard(StandardCommand<Role>),
 }
 
 #[derive(Debug, Clone, Args)]
@@ -127,84 +120,64 @@ pub async fn run(session: &Session, command: RoleCommand) -> Result<()> {
         }
         RoleCommand::Grant(args) => {
             let draft = json!({"meta": {}, "spec": args.spec(session)});
-            let answer = session.create(&grant::NOUN, &draft).await?;
-            session.report(&format!("{} now", format_grant(&answer.value)), &answer.value)
+            let response = session.create(&grant::NOUN, &draft).await?;
+            session.print(&response.value, |grant: &Object<Grant>| {
+                format!("{} now", format_grant(&grant.spec))
+            })
         }
         RoleCommand::Revoke(args) => revoke(session, &args).await,
-        RoleCommand::Create { name, permissions, description, labels } => {
-            let mut spec = json!({"permissions": permissions});
-            put(&mut spec, "description", description);
-            let answer = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
-            session.report(&format!("{} created", NOUN.display_name(&name)), &answer.value)
-        }
-        RoleCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
-        RoleCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
-        RoleCommand::Set { name, permissions, description, labels } => {
-            let mut spec = json!({});
-            put(&mut spec, "description", description);
-            if !permissions.is_empty() {
-                spec["permissions"] = json!(permissions);
-            }
-            set::set(session, &NOUN, &name, &labels, spec).await
-        }
-        RoleCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
-        RoleCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
+        RoleCommand::Standard(command) => command.run(session).await,
     }
 }
 
 async fn revoke(session: &Session, args: &GrantArgs) -> Result<()> {
     let wanted = args.spec(session);
-    let same = |grant: &Value| {
+    // Compared as JSON, because the names on the command line need not be valid.
+    let matches = |grant: &Value| {
         let spec = &grant["spec"];
-        let place = ["role", "organization", "project"].iter().all(|it| spec[*it] == wanted[*it]);
-        place && spec["user"]["name"] == wanted["user"]["name"]
+        let fields = ["role", "organization", "project"];
+        fields.iter().all(|field| spec[*field] == wanted[*field])
+            && spec["user"]["name"] == wanted["user"]["name"]
     };
     let all = ListArgs::default();
-    let held = list::objects(session, &grant::NOUN.collection(""), &all, same).await?;
-    let Some(first) = held.first() else {
-        let message = format!(
-            "user \"{}\" does not have role \"{}\" there",
-            text(&wanted, "/user/name"),
-            args.role
-        );
+    let grants = list::objects(session, &grant::NOUN.collection(""), &all, matches).await?;
+    let Some(first) = grants.first() else {
+        let message =
+            format!("user \"{}\" does not have role \"{}\" there", text(&args.user), args.role);
         return Err(Failure::new(NOT_FOUND, message).hint("`novacron grant list` lists all grants"));
     };
     // The role may have been granted both directly and through a group.
-    for grant in &held {
-        session
-            .client
-            .call(ApiRequest::delete(grant::NOUN.path("", &text(grant, "/meta/name"))))
-            .await?;
-        if let Some(name) = text(grant, "/meta/owner").strip_prefix("provider ") {
+    for grant in &grants {
+        let meta: Meta = decode_field(grant, "meta")?;
+        session.client.call(ApiRequest::delete(grant::NOUN.path("", &meta.name))).await?;
+        if let Some(name) = meta.owner.strip_prefix("provider ") {
             output::note(format!(
                 "a group of provider \"{name}\" grants it again at the next sign-in"
             ));
         }
     }
-    if session.is_table() {
-        return output::line(format!("{} (revoked)", format_grant(first)));
-    }
-    session.report("", first)
+    session.print(first, |grant: &Object<Grant>| format!("{} (revoked)", format_grant(&grant.spec)))
 }
 
 /// `user "ana" is member of project "team"`
-fn format_grant(grant: &Value) -> String {
-    let (user, role) = (text(grant, "/spec/user/name"), text(grant, "/spec/role"));
-    format!("user \"{user}\" is {role} of {}", grant::place(grant))
+fn format_grant(grant: &GrantSpec) -> String {
+    let scope = grant::format_scope(grant.project.as_ref(), grant.organization.as_ref());
+    format!("user \"{}\" is {} of {scope}", grant.user.name, grant.role)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decode::decode;
 
     #[test]
-    fn a_grant_is_told_in_a_sentence() {
+    fn grant_shows_user_role_and_scope() {
         let grant = |place: Value| {
             let mut spec = json!({"role": "member", "user": {"name": "ana"}});
             for (field, name) in place.as_object().unwrap() {
                 spec[field] = name.clone();
             }
-            format_grant(&json!({ "spec": spec }))
+            format_grant(&decode(&spec).unwrap())
         };
         let project = grant(json!({"project": "acme:web"}));
         assert_eq!(project, "user \"ana\" is member of project \"acme:web\"");

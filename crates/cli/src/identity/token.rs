@@ -1,32 +1,33 @@
 //! `novacron token …`: API tokens for scripts and contexts.
 
 use clap::Subcommand;
-use novacron_model::{Seconds, Token};
-use serde_json::{Value, json};
+use novacron_model::identity::token::TokenPurpose;
+use novacron_model::{Object, Seconds, Token};
+use serde_json::json;
 
 use crate::args::{LabelArgs, draft, put, typed};
 use crate::client::ApiRequest;
+use crate::decode::decode_field;
 use crate::failure::Result;
-use crate::output;
-use crate::prompt;
 use crate::resource_kind::ResourceKind;
 use crate::session::{Session, now};
-use crate::table::{Column, age, labels, text};
+use crate::table::{Column, text};
 use crate::verbs::batch::BatchResult;
 use crate::verbs::{ListArgs, list};
+use crate::{output, prompt};
 
-pub const NOUN: ResourceKind = ResourceKind::of::<Token>(&[
-    Column::new("Name", |token, _| text(token, "/meta/name")),
-    Column::new("Purpose", |token, _| text(token, "/spec/purpose")),
-    Column::new("User", |token, _| text(token, "/spec/user/name")),
-    Column::new("Description", |token, _| text(token, "/spec/description")),
-    Column::detail("Role", |token, _| text(token, "/spec/role")),
-    Column::detail("Project", |token, _| text(token, "/spec/project")),
-    Column::new("Expires", |token, _| text(token, "/spec/expires")),
-    Column::new("By", |token, _| text(token, "/meta/owner")),
-    Column::new("Age", |token, now| age(token, "/meta/created", now)).right(),
-    Column::detail("Labels", |token, _| labels(token)),
-    Column::detail("UID", |token, _| text(token, "/meta/uid")),
+pub const NOUN: ResourceKind<Token> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("Purpose", |token| text(&token.spec.purpose)),
+    Column::new("User", |token| text(&token.spec.user.as_ref().map(|user| &user.name))),
+    Column::new("Description", |token| text(&token.spec.description)),
+    Column::detail("Role", |token| text(&token.spec.role)),
+    Column::detail("Project", |token| text(&token.spec.project)),
+    Column::new("Expires", |token| text(&token.spec.expires)),
+    Column::new("By", |token| text(&token.meta.owner)),
+    Column::AGE,
+    Column::LABELS,
+    Column::UID,
 ]);
 
 #[derive(Debug, Clone, Subcommand)]
@@ -88,17 +89,17 @@ pub async fn run(session: &Session, command: TokenCommand) -> Result<()> {
             put(&mut spec, "project", only_project);
             put(&mut spec, "user", user.map(|name| json!({"name": name})));
             put(&mut spec, "expires", expires.map(|life| now().plus(life).to_string()));
-            let answer = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
+            let response = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
             if session.is_table() {
                 output::note("save this secret now; it is not shown again:");
             }
-            output::value(session.format, &answer.value, || text(&answer.value, "/secret"))
+            session.report(&decode_field::<String>(&response.value, "secret")?, &response.value)
         }
         TokenCommand::List { list: args, all } => {
-            let keep = |token: &Value| all || text(token, "/spec/purpose") == "api";
-            list::list(session, &NOUN, &args, keep).await
+            let is_api = |token: &Object<Token>| token.spec.purpose == TokenPurpose::Api;
+            list::list_matching(session, &NOUN, &args, (!all).then_some(is_api)).await
         }
-        TokenCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
+        TokenCommand::Show { name } => session.show(&NOUN, &name).await,
         TokenCommand::Revoke { names, yes } => {
             prompt::confirm_on_terminal("Their clients lose access immediately. Revoke?", yes)?;
             revoke(session, &names).await
@@ -107,12 +108,12 @@ pub async fn run(session: &Session, command: TokenCommand) -> Result<()> {
 }
 
 async fn revoke(session: &Session, names: &[String]) -> Result<()> {
-    let mut several = BatchResult::default();
+    let mut batch = BatchResult::default();
     for name in names {
         let call = ApiRequest::delete(NOUN.path(&session.project, name));
-        if let Some(answer) = several.take(session.client.call(call).await)? {
-            session.report(&format!("{} revoked", NOUN.display_name(name)), &answer.value)?;
+        if let Some(response) = batch.take(session.client.call(call).await)? {
+            session.report(&format!("{} revoked", NOUN.display_name(name)), &response.value)?;
         }
     }
-    several.end()
+    batch.end()
 }

@@ -1,52 +1,52 @@
 //! `novacron user …`: user accounts and service accounts.
 
 use clap::{Args, Subcommand};
-use novacron_model::{Time, User};
+use novacron_model::identity::session::SignInLink;
+use novacron_model::identity::user::UserKind;
+use novacron_model::{Object, Time, User};
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put};
 use crate::client::ApiRequest;
+use crate::decode::decode;
 use crate::failure::Result;
 use crate::output;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, age, labels, text};
+use crate::table::{Column, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 
-pub const NOUN: ResourceKind = ResourceKind::of::<User>(&[
-    Column::new("Name", |user, _| text(user, "/meta/name")),
-    Column::new("Full name", |user, _| text(user, "/spec/full_name")),
-    Column::new("Kind", |user, _| text(user, "/spec/kind")),
-    Column::new("State", state),
-    Column::new("2FA", |user, _| second_factor(user).to_owned()),
-    Column::new("Last sign-in", |user, now| age(user, "/status/sign_in/at", now)).right(),
-    Column::new("Age", |user, now| age(user, "/meta/created", now)).right(),
-    Column::detail("Organization", |user, _| text(user, "/spec/organization")),
-    Column::detail("Provider", |user, _| text(user, "/status/identity/provider")),
-    Column::detail("E-mail", |user, _| text(user, "/spec/email")),
-    Column::detail("Labels", |user, _| labels(user)),
-    Column::detail("Owner", |user, _| text(user, "/meta/owner")),
-    Column::detail("UID", |user, _| text(user, "/meta/uid")),
+pub const NOUN: ResourceKind<User> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("Full name", |user| text(&user.spec.full_name)),
+    Column::new("Kind", |user| text(&user.spec.kind)),
+    Column::timed("State", state),
+    Column::new("2FA", |user| text(&user.status.second_factor.is_some())),
+    Column::elapsed("Last sign-in", |user| Some(user.status.sign_in.as_ref()?.at)),
+    Column::AGE,
+    Column::detail("Organization", |user| text(&user.spec.organization)),
+    Column::detail("Provider", |user| {
+        text(&user.status.identity.as_ref().map(|identity| &identity.provider))
+    }),
+    Column::detail("E-mail", |user| text(&user.spec.email)),
+    Column::LABELS,
+    Column::OWNER,
+    Column::UID,
 ]);
 
 /// The account state: whether the user can sign in and, if not, why.
-fn state(user: &Value, now: Time) -> String {
-    let until = text(user, "/status/lock/until");
-    if user["spec"]["disabled"] == true {
+fn state(user: &Object<User>, now: Time) -> String {
+    if user.spec.disabled {
         "disabled".to_owned()
-    } else if until.parse::<Time>().is_ok_and(|until| until > now) {
-        format!("locked until {until}")
-    } else if let Some(provider) = user["status"]["identity"]["provider"].as_str() {
-        format!("by {provider}")
-    } else if user["spec"]["kind"] == "person" && user["status"]["password"].is_null() {
+    } else if let Some(lock) = user.status.lock.as_ref().filter(|lock| lock.until > now) {
+        format!("locked until {}", lock.until)
+    } else if let Some(identity) = &user.status.identity {
+        format!("by {}", identity.provider)
+    } else if user.spec.kind == UserKind::Person && user.status.password.is_none() {
         "invited".to_owned()
     } else {
         "enabled".to_owned()
     }
-}
-
-fn second_factor(user: &Value) -> &'static str {
-    if user["status"]["second_factor"].is_null() { "no" } else { "yes" }
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -149,12 +149,12 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
                     "{created}; set a password with this one-time link within three days:"
                 ));
             }
-            let url = text(&link, "/url");
+            let url = decode::<SignInLink>(&link)?.url;
             user["invitation"] = link;
             output::value(session.format, &user, || url)
         }
-        UserCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
-        UserCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
+        UserCommand::List(args) => list::list(session, &NOUN, &args).await,
+        UserCommand::Show { name } => session.show(&NOUN, &name).await,
         UserCommand::Set { name, person, disabled, labels } => {
             let mut spec = person.spec();
             put(&mut spec, "disabled", disabled);
@@ -167,7 +167,7 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
             if session.is_table() {
                 output::note("set a password with this one-time link within three days:");
             }
-            output::value(session.format, &link, || text(&link, "/url"))
+            session.print(&link, |link: &SignInLink| link.url.clone())
         }
         UserCommand::Unlock { name } => {
             let path = format!("{}/unlock", NOUN.path(&session.project, &name));
@@ -187,17 +187,18 @@ async fn invite(session: &Session, name: &str, second_factor: bool) -> Result<Va
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decode::fixture;
 
     #[test]
-    fn a_list_of_users_says_who_cannot_come_in() {
-        let user = |spec: Value, status: Value| json!({"spec": spec, "status": status});
+    fn user_state_shows_why_sign_in_is_blocked() {
+        let user = |spec: Value, status: Value| fixture(json!({"spec": spec, "status": status}));
         let (now, open) = (Time(0), json!({"password": "1970-01-01T00:00:00Z"}));
         let person = json!({"kind": "person"});
         assert_eq!(state(&user(person.clone(), open.clone()), now), "enabled");
         assert_eq!(state(&user(person.clone(), json!({})), now), "invited");
         assert_eq!(state(&user(json!({"kind": "service"}), json!({})), now), "enabled");
         assert_eq!(state(&user(json!({"disabled": true}), open), now), "disabled");
-        let lock = json!({"lock": {"until": "1970-01-01T00:00:09Z"}});
+        let lock = json!({"lock": {"failures": 5, "until": "1970-01-01T00:00:09Z"}});
         assert_eq!(state(&user(person, lock), now), "locked until 1970-01-01T00:00:09Z");
     }
 }

@@ -5,23 +5,26 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use novacron_model::AuditEntry;
+use novacron_model::monitoring::audit::AuditResult;
 use novacron_model::monitoring::chain::{ChainEntry, Head, Verification, Verifier};
 use serde_json::{Value, json};
 
 use crate::args::typed;
 use crate::client::path::query;
+use crate::decode::decode;
 use crate::failure::{FAILED, Failure, Result};
 use crate::monitoring::history::{self, ExportArgs, FindArgs, Stream};
 use crate::output;
 use crate::session::Session;
-use crate::table::{self, Column, NONE, seconds, text};
+use crate::table::{self, Column, seconds, text};
 
-const COLUMNS: &[Column] = &[
-    Column::new("Time", |entry, _| seconds(&text(entry, "/time"))),
-    Column::new("By", |entry, _| by(entry)),
-    Column::new("Action", |entry, _| action(entry)),
-    Column::new("Object", |entry, _| table::object(entry, "/object")),
-    Column::new("Changes", |entry, _| changes(entry)),
+const COLUMNS: &[Column<AuditEntry>] = &[
+    Column::new("Time", |entry| seconds(entry.time)),
+    Column::new("By", format_actor),
+    Column::new("Action", action),
+    Column::new("Object", |entry| table::reference(entry.object.as_ref())),
+    Column::new("Changes", changes),
 ];
 
 #[derive(Debug, Clone, Subcommand)]
@@ -52,87 +55,88 @@ pub async fn run(session: &Session, command: AuditCommand) -> Result<()> {
         }
         AuditCommand::Export(args) => history::save(session, Stream::Audit, &args).await,
         AuditCommand::Verify(VerifyArgs { file: Some(file), head }) => {
-            report(session, &inspect(&file, head)?)
+            report(session, &verify_file(&file, head)?)
         }
         AuditCommand::Verify(VerifyArgs { file: None, head }) => {
             let head = head.map(|head| head.to_string());
             let pairs = head.iter().map(|head| ("head", head.as_str()));
             let path = format!("/v1/history/audit/verification{}", query(pairs));
-            let seen = session.client.get(&path).await?;
-            let seen = serde_json::from_value(seen);
-            report(session, &seen.map_err(|error| Failure::failed(error.to_string()))?)
+            report(session, &decode(&session.client.get(&path).await?)?)
         }
     }
 }
 
-fn inspect(path: &Path, head: Option<Head>) -> Result<Verification> {
+fn verify_file(path: &Path, head: Option<Head>) -> Result<Verification> {
     let unreadable = |why: &dyn std::fmt::Display| {
         Failure::usage(format!("{} cannot be read: {why}", path.display()))
     };
     let file = File::open(path).map_err(|error| unreadable(&error))?;
-    let mut inspection = Verifier::expecting(head.into_iter().collect());
+    let mut verifier = Verifier::expecting(head.into_iter().collect());
     for line in BufReader::new(file).lines() {
         let line = line.map_err(|error| unreadable(&error))?;
         let line: ChainEntry = serde_json::from_str(&line).map_err(|error| unreadable(&error))?;
-        inspection.look(&line);
+        verifier.look(&line);
     }
-    Ok(inspection.end())
+    Ok(verifier.end())
 }
 
 /// Prints the verification result, then fails if it contains any fault.
-fn report(session: &Session, seen: &Verification) -> Result<()> {
-    output::value(session.format, &json!(seen), || format_verification(seen))?;
-    if seen.faults.is_empty() { Ok(()) } else { Err(Failure::silent(FAILED)) }
+fn report(session: &Session, verification: &Verification) -> Result<()> {
+    output::value(session.format, &json!(verification), || format_verification(verification))?;
+    if verification.faults.is_empty() { Ok(()) } else { Err(Failure::silent(FAILED)) }
 }
 
-fn format_verification(seen: &Verification) -> String {
-    let (Some(first), Some(head)) = (seen.first, seen.head) else {
+fn format_verification(verification: &Verification) -> String {
+    let (Some(first), Some(head)) = (verification.first, verification.head) else {
         return "there are no entries".to_owned();
     };
-    let mut words: Vec<String> = seen.faults.iter().map(ToString::to_string).collect();
-    if words.is_empty() {
-        words.push(format!("verified {} entries, starting at entry {first}", seen.entries));
-        words.push(
+    let mut lines: Vec<String> = verification.faults.iter().map(ToString::to_string).collect();
+    if lines.is_empty() {
+        lines.push(format!("verified {} entries, starting at entry {first}", verification.entries));
+        lines.push(
             "this hash covers the whole log; store it elsewhere and check it later with --head"
                 .to_owned(),
         );
     }
-    words.push(head.to_string());
-    words.join("\n")
+    lines.push(head.to_string());
+    lines.join("\n")
 }
 
-fn by(entry: &Value) -> String {
-    let (actor, user) = (text(entry, "/actor"), text(entry, "/user/name"));
-    let who = if user == NONE || user == actor { actor } else { format!("{actor} of {user}") };
-    match text(entry, "/address").as_str() {
-        NONE => who,
-        address => format!("{who} ({address})"),
+fn format_actor(entry: &AuditEntry) -> String {
+    let actor = match &entry.user {
+        Some(user) if user.name.as_str() != entry.actor => {
+            format!("{} of {}", entry.actor, user.name)
+        }
+        _ => text(&entry.actor),
+    };
+    match entry.address {
+        None => actor,
+        Some(address) => format!("{actor} ({address})"),
     }
 }
 
-fn action(entry: &Value) -> String {
-    let action = text(entry, "/action");
-    if text(entry, "/result") == "denied" { format!("{action} denied") } else { action }
+fn action(entry: &AuditEntry) -> String {
+    match entry.result {
+        AuditResult::Done => entry.action.clone(),
+        AuditResult::Denied => format!("{} denied", entry.action),
+    }
 }
 
 /// Formats an entry's changes (`cpus 2 → 4, protected true`), or the repeat count of a denied
 /// request.
-fn changes(entry: &Value) -> String {
-    let told = |change: &Value| {
-        let field = text(change, "/field");
-        let field = field.strip_prefix("spec.").unwrap_or(&field);
-        match (change.get("before"), change.get("after")) {
+fn changes(entry: &AuditEntry) -> String {
+    if entry.count > 1 {
+        return format!("{} times", entry.count);
+    }
+    let changes = entry.changes.iter().map(|change| {
+        let field = change.field.strip_prefix("spec.").unwrap_or(&change.field);
+        match (&change.before, &change.after) {
             (Some(before), Some(after)) => format!("{field} {} → {}", plain(before), plain(after)),
             (None, Some(after)) => format!("{field} {}", plain(after)),
             _ => format!("no {field}"),
         }
-    };
-    if let Some(count) = entry.get("count").and_then(Value::as_u64).filter(|count| *count > 1) {
-        return format!("{count} times");
-    }
-    let changes = entry.get("changes").and_then(Value::as_array);
-    let told: Vec<String> = changes.into_iter().flatten().map(told).collect();
-    if told.is_empty() { NONE.to_owned() } else { told.join(", ") }
+    });
+    text(&changes.collect::<Vec<_>>())
 }
 
 fn plain(value: &Value) -> String {
@@ -148,24 +152,25 @@ mod tests {
 
     #[test]
     fn entries_are_a_line_each() {
-        let object = json!({"kind": "vm", "name": "web", "uid": ""});
+        let object = json!({"kind": "vm", "name": "web", "uid": uuid::Uuid::nil()});
         let entries = [
             json!({"time": "2026-01-31T12:00:00.123Z", "actor": "ana", "address": "10.0.0.7",
-                "action": "vm.update", "object": object, "result": "done",
+                "node": "n1", "action": "vm.update", "object": object, "result": "done",
                 "changes": [{"field": "spec.cpus", "before": 2, "after": 4},
                     {"field": "meta.labels.tier", "before": "web"}]}),
-            json!({"time": "2026-01-31T12:00:01Z", "actor": "token ci", "user": {"name": "ana"}, "action": "vm.delete",
+            json!({"time": "2026-01-31T12:00:01Z", "actor": "token ci", "user": {"name": "ana"},
+                "node": "n1", "action": "vm.delete",
                 "result": "denied", "count": 17}),
         ];
         expect![[r"
             TIME                  BY               ACTION            OBJECT  CHANGES
             2026-01-31T12:00:00Z  ana (10.0.0.7)   vm.update         vm/web  cpus 2 → 4, no meta.labels.tier
             2026-01-31T12:00:01Z  token ci of ana  vm.delete denied  -       17 times"]]
-        .assert_eq(&table::list(COLUMNS, &entries, Time(0)));
+        .assert_eq(&table::list_json(COLUMNS, &entries, Time(0)));
     }
 
     #[test]
-    fn what_was_found_is_said_with_the_head() {
+    fn verification_prints_the_chain_head() {
         let head = Head { sequence: 9, hash: novacron_model::monitoring::chain::Hash::default() };
         let whole =
             Verification { entries: 9, first: Some(1), head: Some(head), faults: Vec::new() };

@@ -1,22 +1,25 @@
 //! `novacron events`: lists and follows events.
 
 use clap::{Args, ValueEnum};
+use novacron_model::Event;
 use serde_json::Value;
 
 use crate::client::path::query;
 use crate::client::sse::EventStream;
 use crate::client::{ApiRequest, segment};
+use crate::decode::{decode, decode_field};
 use crate::failure::{Failure, Result};
 use crate::output;
-use crate::session::{Session, now};
+use crate::session::Session;
 use crate::table::{self, Column, seconds, text};
+use crate::verbs::list::Page;
 
 /// There is no object column, because the event text names the object.
-pub const COLUMNS: &[Column] = &[
-    Column::new("Time", |event, _| time(event)),
-    Column::new("Level", |event, _| text(event, "/level")),
-    Column::new("Message", |event, _| text(event, "/text")),
-    Column::new("By", |event, _| text(event, "/actor")),
+pub const COLUMNS: &[Column<Event>] = &[
+    Column::new("Time", |event| seconds(event.time)),
+    Column::new("Level", |event| text(&event.level)),
+    Column::new("Message", |event| text(&event.text)),
+    Column::new("By", |event| text(&event.actor)),
 ];
 
 #[derive(Debug, Clone, Args)]
@@ -47,7 +50,7 @@ pub enum Level {
 }
 
 impl Level {
-    pub fn wire(self) -> &'static str {
+    pub fn api_name(self) -> &'static str {
         match self {
             Self::Info => "info",
             Self::Warning => "warning",
@@ -58,35 +61,34 @@ impl Level {
 
 pub async fn run(session: &Session, args: &EventsArgs) -> Result<()> {
     let limit = args.limit.to_string();
-    let page = session.client.get(&path(session, args, &[("limit", &limit)])).await?;
+    let page = Page::fetch(session, &path(session, args, &[("limit", &limit)])).await?;
     // The API returns the newest event first; the CLI prints it last, like a log.
-    let mut events = page.get("items").and_then(Value::as_array).cloned().unwrap_or_default();
+    let mut events = page.items;
     events.reverse();
     events.drain(..events.len().saturating_sub(args.limit.into()));
     if !args.follow {
-        let shown = Value::Array(events.clone());
         if session.is_table() && events.is_empty() {
             output::note("no events");
             return Ok(());
         }
-        return output::value(session.format, &shown, || table::list(COLUMNS, &events, now()));
+        return session.print_list(COLUMNS, &events);
     }
     for event in &events {
         print(session, event)?;
     }
-    let seen = events.last().map_or(0, sequence);
-    let from = page.get("revision").and_then(Value::as_u64).unwrap_or(0).to_string();
+    let last_sequence = events.last().map_or(0, sequence);
+    let from = page.revision.to_string();
     let path = path(session, args, &[("watch", "true"), ("from", &from)]);
-    follow(session, &path, seen).await
+    follow(session, &path, last_sequence).await
 }
 
-async fn follow(session: &Session, path: &str, mut seen: u64) -> Result<()> {
+async fn follow(session: &Session, path: &str, mut last_sequence: u64) -> Result<()> {
     let mut stream = EventStream::new(session.client.stream(ApiRequest::get(path)).await?);
     while let Some(message) = stream.next().await? {
         let Ok(event) = message.json() else { continue };
         // Messages other than events have no sequence number and are skipped.
-        if sequence(&event) > seen {
-            seen = sequence(&event);
+        if sequence(&event) > last_sequence {
+            last_sequence = sequence(&event);
             print(session, &event)?;
         }
     }
@@ -94,29 +96,30 @@ async fn follow(session: &Session, path: &str, mut seen: u64) -> Result<()> {
 }
 
 fn path(session: &Session, args: &EventsArgs, more: &[(&str, &str)]) -> String {
-    let place = if args.all {
+    let collection = if args.all {
         "/v1/events".to_owned()
     } else {
         format!("/v1/projects/{}/events", segment(&session.project))
     };
     let object = args.object.iter().map(|object| ("object", object.as_str()));
-    let level = args.level.iter().map(|level| ("level", level.wire()));
-    place + &query(more.iter().copied().chain(object).chain(level))
+    let level = args.level.iter().map(|level| ("level", level.api_name()));
+    collection + &query(more.iter().copied().chain(object).chain(level))
 }
 
 fn sequence(event: &Value) -> u64 {
-    event.get("sequence").and_then(Value::as_u64).unwrap_or(0)
+    decode_field(event, "sequence").unwrap_or(0)
 }
 
 fn print(session: &Session, event: &Value) -> Result<()> {
     output::streamed(session.format, event, || {
-        let what = format!("{} (by {})", text(event, "/text"), text(event, "/actor"));
-        table::one_line(&[time(event), text(event, "/level"), what].join("  "))
+        let line = match decode::<Event>(event) {
+            Ok(Event { time, level, text: message, actor, .. }) => {
+                format!("{}  {}  {message} (by {actor})", seconds(time), text(&level))
+            }
+            Err(_) => event.to_string(),
+        };
+        table::one_line(&line)
     })
-}
-
-fn time(event: &Value) -> String {
-    seconds(&text(event, "/time"))
 }
 
 #[cfg(test)]
@@ -130,11 +133,11 @@ mod tests {
     #[test]
     fn events_are_a_line_each() {
         let event = json!({"sequence": 7, "time": "2026-01-31T12:00:00.123Z", "level": "info",
-            "kind": "vm.started", "object": {"kind": "vm", "name": "web"},
+            "kind": "vm.started", 
             "text": "VM \"web\" started", "actor": "node n1"});
         expect![[r#"
             TIME                  LEVEL  MESSAGE           BY
             2026-01-31T12:00:00Z  info   VM "web" started  node n1"#]]
-        .assert_eq(&table::list(COLUMNS, &[event], Time(0)));
+        .assert_eq(&table::list_json(COLUMNS, &[event], Time(0)));
     }
 }

@@ -4,25 +4,27 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use novacron_model::{Seconds, Time};
-use serde_json::Value;
+use novacron_model::{Object, Seconds, Task, Time};
+use serde::de::DeserializeOwned;
 
 use crate::client::path::query;
 use crate::client::segment;
-use crate::download;
 use crate::failure::Result;
 use crate::monitoring::event::{self, Level};
-use crate::output;
 use crate::session::{Session, now};
 use crate::table::{self, Column, seconds, text};
+use crate::verbs::list::Page;
+use crate::{download, output};
 
-const TASKS: &[Column] = &[
-    Column::new("Ended", |task, _| seconds(&text(task, "/status/outcome/finished"))),
-    Column::new("State", |task, _| text(task, "/status/state")),
-    Column::new("Action", |task, _| text(task, "/spec/action")),
-    Column::new("Target", |task, _| table::object(task, "/spec/target")),
-    Column::new("By", |task, _| text(task, "/meta/owner")),
-    Column::new("Task", |task, _| text(task, "/meta/name")),
+const TASKS: &[Column<Object<Task>>] = &[
+    Column::new("Ended", |task| {
+        seconds(task.status.outcome.as_ref().map(|outcome| outcome.finished))
+    }),
+    Column::new("State", |task| text(&task.status.state)),
+    Column::new("Action", |task| text(&task.spec.action)),
+    Column::new("Target", |task| table::reference(Some(&task.spec.target))),
+    Column::new("By", |task| text(&task.meta.owner)),
+    Column::new("Task", |task| text(&task.meta.name)),
 ];
 
 #[derive(Debug, Clone, Subcommand)]
@@ -110,15 +112,14 @@ pub async fn run(session: &Session, command: HistoryCommand) -> Result<()> {
 }
 
 /// Prints the matching entries, newest last.
-pub async fn list(
+pub async fn list<T: DeserializeOwned>(
     session: &Session,
     stream: Stream,
     args: &FindArgs,
-    columns: &[Column],
+    columns: &[Column<T>],
     none: &str,
 ) -> Result<()> {
-    let page = session.client.get(&path(session, stream, args)).await?;
-    let mut found = page.get("items").and_then(Value::as_array).cloned().unwrap_or_default();
+    let mut found = Page::fetch(session, &path(session, stream, args)).await?.items;
     found.reverse();
     if session.is_table() && found.is_empty() {
         output::note(if args.all {
@@ -128,28 +129,27 @@ pub async fn list(
         });
         return Ok(());
     }
-    let shown = Value::Array(found.clone());
-    output::value(session.format, &shown, || table::list(columns, &found, now()))
+    session.print_list(columns, &found)
 }
 
 fn path(session: &Session, stream: Stream, args: &FindArgs) -> String {
-    let place = place(session, args.all);
+    let scope_path = scope_path(session, args.all);
     let time = |time: Option<Time>| time.map(|time| time.to_string());
     let pairs = [
         ("limit", Some(args.limit.to_string())),
         ("object", args.object.clone()),
         ("actor", args.actor.clone()),
         ("action", args.action.clone()),
-        ("level", args.level.map(|level| level.wire().to_owned())),
+        ("level", args.level.map(|level| level.api_name().to_owned())),
         ("since", time(args.since)),
         ("until", time(args.until)),
     ];
     let pairs = pairs.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
-    format!("{place}/history/{}{}", stream.path(), query(pairs))
+    format!("{scope_path}/history/{}{}", stream.path(), query(pairs))
 }
 
 /// The API path prefix for the current project, or for all projects.
-pub fn place(session: &Session, all: bool) -> String {
+pub fn scope_path(session: &Session, all: bool) -> String {
     if all { "/v1".to_owned() } else { format!("/v1/projects/{}", segment(&session.project)) }
 }
 

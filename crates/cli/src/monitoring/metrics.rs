@@ -3,15 +3,18 @@
 //! Requests use the deprecated `figures` paths, which servers of the previous release also serve.
 
 use clap::Args;
-use novacron_model::Bytes;
+use novacron_model::monitoring::metrics::{Figure, FigureSummary, Figures};
+use novacron_model::{Kind, MilliCpu};
 use serde_json::Value;
 
 use crate::client::path::query;
+use crate::decode::{decode, decode_field};
 use crate::failure::Result;
 use crate::output;
 use crate::resource_kind::ResourceKind;
 use crate::session::{Session, now};
-use crate::table::{self, Column, NONE, seconds, text};
+use crate::table::{self, Column, NONE, seconds, size, text};
+use crate::verbs::list::Page;
 
 #[derive(Debug, Clone, Args)]
 pub struct TopArgs {
@@ -21,27 +24,33 @@ pub struct TopArgs {
 }
 
 /// Columns of `top`: one row per VM or node.
-const TOP_COLUMNS: &[Column] = &[
-    Column::new("Name", |item, _| text(item, "/name")),
-    Column::new("CPU", |item, _| share(&item["now"]["cpu"], &item["cpus"])).right(),
-    Column::new("CPUs", |item, _| text(item, "/cpus")).right(),
-    Column::new("Memory", |item, _| amount(&item["now"]["memory"])).right(),
-    Column::new("Max", |item, _| amount(&item["memory_max"])).right(),
-    Column::new("Read/s", |item, _| amount(&item["now"]["disk_read"])).right(),
-    Column::new("Written/s", |item, _| amount(&item["now"]["disk_written"])).right(),
-    Column::new("Received/s", |item, _| amount(&item["now"]["network_received"])).right(),
-    Column::new("Sent/s", |item, _| amount(&item["now"]["network_sent"])).right(),
+const TOP_COLUMNS: &[Column<FigureSummary>] = &[
+    Column::new("Name", |item| text(&item.name)),
+    Column::number("CPU", |item| cpu_percent(item.now.and_then(|now| now.cpu), item.cpus)),
+    Column::number("CPUs", |item| text(&item.cpus)),
+    Column::number("Memory", |item| size(item.now.and_then(|now| now.memory))),
+    Column::number("Max", |item| size(item.memory_max)),
+    Column::number("Read/s", |item| size(item.now.and_then(|now| now.disk_read))),
+    Column::number("Written/s", |item| size(item.now.and_then(|now| now.disk_written))),
+    Column::number("Received/s", |item| size(item.now.and_then(|now| now.network_received))),
+    Column::number("Sent/s", |item| size(item.now.and_then(|now| now.network_sent))),
 ];
 
+/// One sample, with the CPU count that its CPU usage refers to.
+struct Sample {
+    metrics: Figure,
+    cpus: u32,
+}
+
 /// Columns of `metrics`: one row per sample.
-const SAMPLE_COLUMNS: &[Column] = &[
-    Column::new("Time", |point, _| seconds(&text(point, "/time"))),
-    Column::new("CPU", |point, _| share(&point["cpu"], &point["cpus"])).right(),
-    Column::new("Memory", |point, _| amount(&point["memory"])).right(),
-    Column::new("Read/s", |point, _| amount(&point["disk_read"])).right(),
-    Column::new("Written/s", |point, _| amount(&point["disk_written"])).right(),
-    Column::new("Received/s", |point, _| amount(&point["network_received"])).right(),
-    Column::new("Sent/s", |point, _| amount(&point["network_sent"])).right(),
+const SAMPLE_COLUMNS: &[Column<Sample>] = &[
+    Column::new("Time", |point| seconds(point.metrics.time)),
+    Column::number("CPU", |point| cpu_percent(point.metrics.cpu, point.cpus)),
+    Column::number("Memory", |point| size(point.metrics.memory)),
+    Column::number("Read/s", |point| size(point.metrics.disk_read)),
+    Column::number("Written/s", |point| size(point.metrics.disk_written)),
+    Column::number("Received/s", |point| size(point.metrics.network_received)),
+    Column::number("Sent/s", |point| size(point.metrics.network_sent)),
 ];
 
 /// Prints the current metrics of VMs, sorted by CPU usage.
@@ -63,46 +72,52 @@ pub async fn nodes(session: &Session) -> Result<()> {
 }
 
 /// Prints the last hour of metrics of one VM or node.
-pub async fn print_last_hour(session: &Session, noun: &ResourceKind, name: &str) -> Result<()> {
+pub async fn print_last_hour<K: Kind>(
+    session: &Session,
+    noun: &ResourceKind<K>,
+    name: &str,
+) -> Result<()> {
     let path = noun.path(&session.project, name) + "/figures";
     let metrics = session.client.get(&path).await?;
-    let mut points: Vec<Value> =
-        metrics["points"].as_array().map(Vec::as_slice).unwrap_or_default().to_vec();
-    if session.is_table() && points.is_empty() {
+    if !session.is_table() {
+        return session.report("", &metrics);
+    }
+    let Figures { points, cpus, .. } = decode(&metrics)?;
+    if points.is_empty() {
         output::note(format!("no metrics in the last hour for {}", noun.display_name(name)));
         return Ok(());
     }
-    for point in &mut points {
-        point["cpus"] = metrics["cpus"].clone();
-    }
-    output::value(session.format, &metrics, || table::list(SAMPLE_COLUMNS, &points, now()))
+    let samples: Vec<_> = points.into_iter().map(|metrics| Sample { metrics, cpus }).collect();
+    output::line(table::list(SAMPLE_COLUMNS, &samples, now()))
 }
 
 async fn top(session: &Session, path: &str) -> Result<Vec<Value>> {
-    let mut list = session.client.get(path).await?;
-    let items = list.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take);
-    let mut items = items.unwrap_or_default();
-    items.sort_by_key(|item| std::cmp::Reverse(item["now"]["cpu"].as_u64()));
+    let mut items = Page::fetch(session, path).await?.items;
+    items.sort_by_cached_key(|item| std::cmp::Reverse(current(item).and_then(|now| now.cpu)));
     Ok(items)
+}
+
+/// The newest sample of a VM or node, if it is reporting metrics.
+fn current(item: &Value) -> Option<Figure> {
+    decode_field(item, "now").ok()
 }
 
 /// Prints the items. A table omits items without metrics unless they were `named`; JSON and YAML
 /// include all.
 fn show(session: &Session, mut items: Vec<Value>, named: bool, none: &str) -> Result<()> {
     if session.is_table() {
-        items.retain(|item| named || item["now"].is_object());
+        items.retain(|item| named || current(item).is_some());
         if items.is_empty() {
             output::note(none);
             return Ok(());
         }
     }
-    let value = Value::Array(items.clone());
-    output::value(session.format, &value, || table::list(TOP_COLUMNS, &items, now()))
+    session.print_list(TOP_COLUMNS, &items)
 }
 
 /// Formats CPU usage, given in thousandths of a CPU, as a percentage of all `cpus`.
-fn share(cpu: &Value, cpus: &Value) -> String {
-    let (Some(cpu), Some(cpus @ 1..)) = (cpu.as_u64(), cpus.as_u64()) else {
+fn cpu_percent(cpu: Option<MilliCpu>, cpus: u32) -> String {
+    let (Some(MilliCpu(cpu)), cpus @ 1..) = (cpu, u64::from(cpus)) else {
         return NONE.to_owned();
     };
     let tenths = cpu / cpus;
@@ -110,10 +125,6 @@ fn share(cpu: &Value, cpus: &Value) -> String {
         return format!("{}.{}%", tenths / 10, tenths % 10);
     }
     format!("{}%", (tenths + 5) / 10)
-}
-
-fn amount(bytes: &Value) -> String {
-    bytes.as_u64().map_or_else(|| NONE.to_owned(), |bytes| Bytes(bytes).to_string())
 }
 
 #[cfg(test)]
@@ -125,22 +136,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_known_is_no_zero() {
+    fn missing_metrics_are_not_shown_as_zero() {
         let item = json!({
             "name": "web", "cpus": 2, "memory_max": 2_147_483_648_u64,
-            "now": {"cpu": 1250, "memory": 1_048_576, "disk_read": 0, "disk_written": 4096},
+            "trend": [],
+            "now": {"time": "1970-01-01T00:00:00Z", "cpu": 1250,
+                "memory": 1_048_576, "disk_read": 0, "disk_written": 4096},
         });
         expect![[r"
             NAME  CPU  CPUS  MEMORY    MAX  READ/S  WRITTEN/S  RECEIVED/S  SENT/S
             web   63%     2   1 MiB  2 GiB     0 B      4 KiB           -       -"]]
-        .assert_eq(&table::list(TOP_COLUMNS, &[item], Time(0)));
+        .assert_eq(&table::list_json(TOP_COLUMNS, &[item], Time(0)));
     }
 
     #[test]
     fn small_shares_have_a_decimal() {
-        let share = |cpu: u64| share(&json!(cpu), &json!(4));
+        let cpu_percent = |cpu: u64| cpu_percent(Some(MilliCpu(cpu)), 4);
         assert_eq!(
-            [share(0), share(13), share(399), share(4000)],
+            [cpu_percent(0), cpu_percent(13), cpu_percent(399), cpu_percent(4000)],
             ["0.0%", "0.3%", "9.9%", "100%"]
         );
     }

@@ -1,14 +1,15 @@
 //! `novacron image …`
 
 use clap::Subcommand;
-use novacron_model::Image;
-use serde_json::{Value, json};
+use novacron_model::storage::image::ImageSource;
+use novacron_model::{Image, Object};
+use serde_json::json;
 
 use crate::args::LabelArgs;
 use crate::failure::Result;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, NONE, age, labels, size, text};
+use crate::table::{Column, NONE, lines, size, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 
 pub mod catalogue;
@@ -17,25 +18,35 @@ mod upload;
 
 pub use import::{ensure_imported, import_vm_export};
 
-pub const NOUN: ResourceKind = ResourceKind::of::<Image>(&[
-    Column::new("Name", |image, _| text(image, "/meta/name")),
-    Column::new("State", |image, _| text(image, "/status/state")),
-    Column::detail("Reason", |image, _| text(image, "/status/reason")),
-    Column::new("Kind", |image, _| text(image, "/status/content/kind")),
-    Column::new("Format", |image, _| text(image, "/status/content/format")),
-    Column::new("Size", |image, _| size(image, "/status/content/size")).right(),
-    Column::new("Disk", |image, _| size(image, "/status/content/virtual_size")).right(),
-    Column::new("OS", |image, _| text(image, "/spec/os")),
-    Column::new("Pool", |image, _| text(image, "/spec/pool")),
-    Column::new("Age", |image, now| age(image, "/meta/created", now)).right(),
-    Column::detail("Stored", |image, _| size(image, "/status/content/stored")).right(),
-    Column::detail("SHA-256", |image, _| text(image, "/status/content/sha256")),
-    Column::detail("Source", |image, _| origin(image)),
-    Column::detail("Node", |image, _| text(image, "/status/location/node")),
-    Column::detail("Copies", |image, _| copies(image)),
-    Column::detail("Labels", |image, _| labels(image)),
-    Column::detail("Owner", |image, _| text(image, "/meta/owner")),
-    Column::detail("UID", |image, _| text(image, "/meta/uid")),
+pub const NOUN: ResourceKind<Image> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("State", |image| text(&image.status.state)),
+    Column::detail("Reason", |image| text(&image.status.reason)),
+    Column::new("Kind", |image| text(&image.status.content.as_ref().map(|content| &content.kind))),
+    Column::new("Format", |image| {
+        text(&image.status.content.as_ref().map(|content| &content.format))
+    }),
+    Column::number("Size", |image| size(image.status.content.as_ref().map(|content| content.size))),
+    Column::number("Disk", |image| {
+        size(image.status.content.as_ref().map(|content| content.virtual_size))
+    }),
+    Column::new("OS", |image| text(&image.spec.os)),
+    Column::new("Pool", |image| text(&image.spec.pool)),
+    Column::AGE,
+    Column::detail("Stored", |image| {
+        size(image.status.content.as_ref().and_then(|content| content.stored))
+    }),
+    Column::detail("SHA-256", |image| {
+        text(&image.status.content.as_ref().map(|content| &content.sha256))
+    }),
+    Column::detail("Source", origin),
+    Column::detail("Node", |image| {
+        text(&image.status.location.as_ref().map(|location| &location.node))
+    }),
+    Column::detail("Copies", copies),
+    Column::LABELS,
+    Column::OWNER,
+    Column::UID,
 ]);
 
 #[derive(Debug, Clone, Subcommand)]
@@ -71,29 +82,27 @@ pub enum ImageCommand {
 }
 
 /// Lists the nodes that hold a copy of the image or are fetching one.
-fn copies(image: &Value) -> String {
-    let copies = image.pointer("/status/copies").and_then(Value::as_array);
-    let line = |copy: &Value| match (copy.get("ready"), text(copy, "/error")) {
-        (Some(_), _) => text(copy, "/node"),
-        (None, error) if error != NONE => format!("{} (not yet: {error})", text(copy, "/node")),
-        _ => format!("{} (copying)", text(copy, "/node")),
-    };
-    let lines: Vec<String> = copies.into_iter().flatten().map(line).collect();
-    if lines.is_empty() { NONE.to_owned() } else { lines.join("\n") }
+fn copies(image: &Object<Image>) -> String {
+    lines(image.status.copies.iter().map(|copy| match (copy.ready, &copy.error) {
+        (Some(_), _) => copy.node.to_string(),
+        (None, Some(error)) => format!("{} (not yet: {error})", copy.node),
+        (None, None) => format!("{} (copying)", copy.node),
+    }))
 }
 
-fn origin(image: &Value) -> String {
-    let at = |pointer| image.pointer(pointer).and_then(Value::as_str);
-    let origin = at("/spec/source/url").or_else(|| at("/spec/source/catalogue"));
-    origin.unwrap_or(NONE).to_owned()
+fn origin(image: &Object<Image>) -> String {
+    match &image.spec.source {
+        ImageSource::Url(source) | ImageSource::Catalogue(source) => source.clone(),
+        ImageSource::Upload {} => NONE.to_owned(),
+    }
 }
 
 pub async fn run(session: &Session, command: ImageCommand) -> Result<()> {
     match command {
         ImageCommand::Import(args) => import::import(session, &args).await,
-        ImageCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
+        ImageCommand::List(args) => list::list(session, &NOUN, &args).await,
         ImageCommand::Catalogue => catalogue::list(session).await,
-        ImageCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
+        ImageCommand::Show { name } => session.show(&NOUN, &name).await,
         ImageCommand::Set { name, labels } => {
             set::set(session, &NOUN, &name, &labels, json!({})).await
         }

@@ -2,38 +2,46 @@
 //! `VM.SNAPSHOT`; the CLI takes the two names as separate arguments.
 
 use clap::{Args, Subcommand};
-use novacron_model::Snapshot;
-use serde_json::{Value, json};
+use novacron_model::{Object, Snapshot};
+use serde_json::json;
 
-use crate::args::{LabelArgs, WaitArgs, draft};
+use crate::args::{LabelArgs, WaitArgs};
 use crate::client::ApiRequest;
 use crate::compute::vm;
 use crate::failure::Result;
-use crate::prompt;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, age, joined, labels, size, text};
-use crate::task;
+use crate::table::{Column, size, text};
+use crate::verbs::standard::create;
 use crate::verbs::{DeleteArgs, ListArgs, Selector, delete, list};
+use crate::{prompt, task};
 
 mod schedule;
 
 pub use schedule::facts;
 
-pub const NOUN: ResourceKind = ResourceKind::of::<Snapshot>(&[
-    Column::new("VM", |snapshot, _| text(snapshot, "/spec/vm")),
-    Column::new("Snapshot", |snapshot, _| short(snapshot)),
-    Column::new("State", |snapshot, _| text(snapshot, "/status/state")),
-    Column::detail("Reason", |snapshot, _| text(snapshot, "/status/reason")),
-    Column::new("Consistency", |snapshot, _| text(snapshot, "/status/data/consistency")),
-    Column::detail("Freeze failure", |snapshot, _| text(snapshot, "/status/data/crash_reason")),
-    Column::new("Volumes", |snapshot, _| joined(snapshot, "/status/data/volumes")),
-    Column::new("Size", |snapshot, _| size(snapshot, "/status/data/size")).right(),
-    Column::new("From", |snapshot, _| own(&text(snapshot, "/spec/parent"))),
-    Column::new("Age", |snapshot, now| age(snapshot, "/meta/created", now)).right(),
-    Column::detail("Labels", |snapshot, _| labels(snapshot)),
-    Column::detail("Owner", |snapshot, _| text(snapshot, "/meta/owner")),
-    Column::detail("UID", |snapshot, _| text(snapshot, "/meta/uid")),
+pub const NOUN: ResourceKind<Snapshot> = ResourceKind::new(&[
+    Column::new("VM", |snapshot| text(&snapshot.spec.vm)),
+    Column::new("Snapshot", |snapshot| short_name(snapshot.name())),
+    Column::new("State", |snapshot| text(&snapshot.status.state)),
+    Column::detail("Reason", |snapshot| text(&snapshot.status.reason)),
+    Column::new("Consistency", |snapshot| {
+        text(&snapshot.status.data.as_ref().map(|data| &data.consistency))
+    }),
+    Column::detail("Freeze failure", |snapshot| {
+        text(&snapshot.status.data.as_ref().map(|data| &data.crash_reason))
+    }),
+    Column::new("Volumes", |snapshot| {
+        text(&snapshot.status.data.as_ref().map(|data| &data.volumes))
+    }),
+    Column::number("Size", |snapshot| {
+        size(snapshot.status.data.as_ref().and_then(|data| data.size))
+    }),
+    Column::new("From", |snapshot| text(&snapshot.spec.parent.as_deref().map(short_name))),
+    Column::AGE,
+    Column::LABELS,
+    Column::OWNER,
+    Column::UID,
 ]);
 
 #[derive(Debug, Clone, Subcommand)]
@@ -41,7 +49,7 @@ pub enum SnapshotCommand {
     /// Take a snapshot of all disks of a VM
     Create {
         #[command(flatten)]
-        which: Which,
+        snapshot_name: SnapshotName,
         #[command(flatten)]
         labels: LabelArgs,
         #[command(flatten)]
@@ -57,12 +65,12 @@ pub enum SnapshotCommand {
     /// Show one snapshot
     Show {
         #[command(flatten)]
-        which: Which,
+        snapshot_name: SnapshotName,
     },
     /// Roll a VM's disks back to a snapshot, discarding all later writes
     Restore {
         #[command(flatten)]
-        which: Which,
+        snapshot_name: SnapshotName,
         /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
@@ -77,7 +85,7 @@ pub enum SnapshotCommand {
     /// Delete a snapshot
     Delete {
         #[command(flatten)]
-        which: Which,
+        snapshot_name: SnapshotName,
         /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
@@ -87,14 +95,14 @@ pub enum SnapshotCommand {
 }
 
 #[derive(Debug, Clone, Args)]
-pub struct Which {
+pub struct SnapshotName {
     /// Name of the VM
     vm: String,
     /// Name of the snapshot
     snapshot: String,
 }
 
-impl Which {
+impl SnapshotName {
     fn name(&self) -> String {
         format!("{}.{}", self.vm, self.snapshot)
     }
@@ -102,66 +110,59 @@ impl Which {
 
 pub async fn run(session: &Session, command: SnapshotCommand) -> Result<()> {
     match command {
-        SnapshotCommand::Create { which, labels, wait } => {
-            create(session, &which, &labels, &wait).await
+        SnapshotCommand::Create { snapshot_name, labels, wait } => {
+            let spec = json!({"vm": snapshot_name.vm});
+            create(session, &NOUN, &snapshot_name.name(), &labels, &spec, &wait).await
         }
         SnapshotCommand::List { vm, list: args } => {
-            let keep =
-                |snapshot: &Value| vm.as_ref().is_none_or(|vm| text(snapshot, "/spec/vm") == *vm);
-            list::list(session, &NOUN, &args, keep).await
+            let filter =
+                vm.map(|vm| move |snapshot: &Object<Snapshot>| snapshot.spec.vm.as_str() == vm);
+            list::list_matching(session, &NOUN, &args, filter).await
         }
-        SnapshotCommand::Show { which } => {
-            session.show(&NOUN, &session.read(&NOUN, &which.name()).await?)
-        }
-        SnapshotCommand::Restore { which, yes, stop, wait } => {
-            confirm(&which, yes)?;
-            restore(session, &which, stop, &wait).await
+        SnapshotCommand::Show { snapshot_name } => session.show(&NOUN, &snapshot_name.name()).await,
+        SnapshotCommand::Restore { snapshot_name, yes, stop, wait } => {
+            confirm(&snapshot_name, yes)?;
+            restore(session, &snapshot_name, stop, &wait).await
         }
         SnapshotCommand::Schedule(args) => schedule::run(session, &args).await,
-        SnapshotCommand::Delete { which, yes, wait } => {
-            let names = vec![which.name()];
-            let chosen = Selector::named(names);
-            let args = DeleteArgs { chosen, yes, wait, ..DeleteArgs::default() };
+        SnapshotCommand::Delete { snapshot_name, yes, wait } => {
+            let names = vec![snapshot_name.name()];
+            let selector = Selector::named(names);
+            let args = DeleteArgs { selector, yes, wait, ..DeleteArgs::default() };
             delete::delete(session, &NOUN, &args).await
         }
     }
 }
 
-async fn create(
-    session: &Session,
-    which: &Which,
-    labels: &LabelArgs,
-    wait: &WaitArgs,
-) -> Result<()> {
-    let name = which.name();
-    let draft = draft(&name, labels, &json!({"vm": which.vm}));
-    let answer = session.create(&NOUN, &draft).await?;
-    let sentence = format!("{} created", NOUN.display_name(&name));
-    task::wait_and_report(session, answer, wait, &sentence, Some((&NOUN, &name))).await
-}
-
-fn confirm(which: &Which, yes: bool) -> Result<()> {
-    let vm = vm::NOUN.display_name(&which.vm);
+fn confirm(snapshot_name: &SnapshotName, yes: bool) -> Result<()> {
+    let vm = vm::NOUN.display_name(&snapshot_name.vm);
     let question =
-        format!("{vm} will lose all data written since \"{}\". Restore?", which.snapshot);
+        format!("{vm} will lose all data written since \"{}\". Restore?", snapshot_name.snapshot);
     prompt::confirm(&question, yes)
 }
 
-async fn restore(session: &Session, which: &Which, stop: bool, wait: &WaitArgs) -> Result<()> {
-    let vm = vm::NOUN.display_name(&which.vm);
-    let path = vm::NOUN.path(&session.project, &which.vm) + "/restore";
-    let call = ApiRequest::post(path, &json!({"snapshot": which.snapshot, "stop": stop}));
-    let answer = session.client.call(call).await?;
-    let sentence = format!("{vm} restored to snapshot \"{}\"", which.snapshot);
-    task::wait_and_report(session, answer, wait, &sentence, Some((&vm::NOUN, &which.vm))).await
-}
-
-/// The snapshot's name without the VM prefix.
-fn short(snapshot: &Value) -> String {
-    own(&text(snapshot, "/meta/name"))
+async fn restore(
+    session: &Session,
+    snapshot_name: &SnapshotName,
+    stop: bool,
+    wait: &WaitArgs,
+) -> Result<()> {
+    let vm = vm::NOUN.display_name(&snapshot_name.vm);
+    let path = vm::NOUN.path(&session.project, &snapshot_name.vm) + "/restore";
+    let call = ApiRequest::post(path, &json!({"snapshot": snapshot_name.snapshot, "stop": stop}));
+    let response = session.client.call(call).await?;
+    let sentence = format!("{vm} restored to snapshot \"{}\"", snapshot_name.snapshot);
+    task::wait_and_report(
+        session,
+        response,
+        wait,
+        &sentence,
+        Some(vm::NOUN.path(&session.project, &snapshot_name.vm)),
+    )
+    .await
 }
 
 /// Strips the `VM.` prefix from a snapshot name.
-fn own(name: &str) -> String {
-    name.split_once('.').map_or(name, |(_, own)| own).to_owned()
+fn short_name(name: &str) -> String {
+    name.split_once('.').map_or(name, |(_, short_name)| short_name).to_owned()
 }

@@ -4,42 +4,49 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use novacron_model::{Bytes, Volume};
+use novacron_model::storage::volume::VolumeStatus;
+use novacron_model::{Bytes, Meta, Object, Volume};
 use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, WaitArgs, draft, put, typed};
+use crate::args::{LabelArgs, WaitArgs, put, typed};
 use crate::client::ApiRequest;
 use crate::client::path::query;
 use crate::compute::vm;
-use crate::download;
+use crate::decode::decode_field;
 use crate::failure::{Failure, Result, reported};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, NONE, age, labels, size, text};
-use crate::task;
-use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
+use crate::table::{Column, size, text};
+use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set, standard};
+use crate::{download, task};
 
 /// Polling interval while waiting for a resize.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub const NOUN: ResourceKind = ResourceKind::of::<Volume>(&[
-    Column::new("Name", |volume, _| text(volume, "/meta/name")),
-    Column::new("State", |volume, _| text(volume, "/status/state")),
-    Column::detail("Reason", |volume, _| text(volume, "/status/reason")),
-    Column::new("Size", |volume, _| size(volume, "/spec/size")).right(),
-    Column::detail("Current size", |volume, _| size(volume, "/status/data/size")).right(),
-    Column::detail("Limits", |volume, _| limits(volume)),
-    Column::new("Used", |volume, _| size(volume, "/status/data/used")).right(),
-    Column::new("Format", |volume, _| text(volume, "/spec/format")),
-    Column::new("Pool", |volume, _| text(volume, "/spec/pool")),
-    Column::new("VM", |volume, _| text(volume, "/status/attachment/vm")),
-    Column::new("Image", |volume, _| text(volume, "/spec/image")),
-    Column::detail("Cloned from", |volume, _| source(volume)),
-    Column::new("Age", |volume, now| age(volume, "/meta/created", now)).right(),
-    Column::detail("Node", |volume, _| text(volume, "/status/location/node")),
-    Column::detail("Labels", |volume, _| labels(volume)),
-    Column::detail("Owner", |volume, _| text(volume, "/meta/owner")),
-    Column::detail("UID", |volume, _| text(volume, "/meta/uid")),
+pub const NOUN: ResourceKind<Volume> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("State", |volume| text(&volume.status.state)),
+    Column::detail("Reason", |volume| text(&volume.status.reason)),
+    Column::number("Size", |volume| size(volume.spec.size)),
+    Column::detail("Current size", |volume| {
+        size(volume.status.data.as_ref().and_then(|data| data.size))
+    }),
+    Column::detail("Limits", limits),
+    Column::number("Used", |volume| size(volume.status.data.as_ref().map(|data| data.used))),
+    Column::new("Format", |volume| text(&volume.spec.format)),
+    Column::new("Pool", |volume| text(&volume.spec.pool)),
+    Column::new("VM", |volume| {
+        text(&volume.status.attachment.as_ref().map(|attachment| &attachment.vm))
+    }),
+    Column::new("Image", |volume| text(&volume.spec.image)),
+    Column::detail("Cloned from", source),
+    Column::AGE,
+    Column::detail("Node", |volume| {
+        text(&volume.status.location.as_ref().map(|location| &location.node))
+    }),
+    Column::LABELS,
+    Column::OWNER,
+    Column::UID,
 ]);
 
 #[derive(Debug, Clone, Subcommand)]
@@ -129,13 +136,11 @@ impl LimitArgs {
 }
 
 /// `500 IO/s, 100 MiB/s`
-fn limits(volume: &Value) -> String {
-    let iops = volume.pointer("/spec/limits/iops").and_then(Value::as_u64);
-    let bandwidth = volume.pointer("/spec/limits/bandwidth").and_then(Value::as_u64);
-    let iops = iops.map(|iops| format!("{iops} IO/s"));
-    let bandwidth = bandwidth.map(|bytes| format!("{}/s", Bytes(bytes)));
-    let all: Vec<_> = iops.into_iter().chain(bandwidth).collect();
-    if all.is_empty() { NONE.to_owned() } else { all.join(", ") }
+fn limits(volume: &Object<Volume>) -> String {
+    let limits = volume.spec.limits.unwrap_or_default();
+    let iops = limits.iops.map(|iops| format!("{iops} IO/s"));
+    let bandwidth = limits.bandwidth.map(|bytes| format!("{bytes}/s"));
+    text(&iops.into_iter().chain(bandwidth).collect::<Vec<_>>())
 }
 
 #[derive(Debug, Clone, Args)]
@@ -218,7 +223,7 @@ enum DiskFormat {
 }
 
 impl DiskFormat {
-    fn wire(self) -> &'static str {
+    fn api_name(self) -> &'static str {
         match self {
             Self::Qcow2 => "qcow2",
             Self::Raw => "raw",
@@ -233,7 +238,7 @@ pub enum DiskBus {
 }
 
 impl DiskBus {
-    fn wire(self) -> &'static str {
+    fn api_name(self) -> &'static str {
         match self {
             Self::Virtio => "virtio",
             Self::Sata => "sata",
@@ -245,8 +250,8 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
     match command {
         VolumeCommand::Create(args) => create(session, &args).await,
         VolumeCommand::Clone(args) => clone(session, &args).await,
-        VolumeCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
-        VolumeCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
+        VolumeCommand::List(args) => list::list(session, &NOUN, &args).await,
+        VolumeCommand::Show { name } => session.show(&NOUN, &name).await,
         VolumeCommand::Set { name, limits, labels } => {
             let mut spec = json!({});
             limits.put(&mut spec);
@@ -259,7 +264,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
         VolumeCommand::Attach { volume, vm, disk, bus, wait } => {
             let mut body = json!({"volume": volume});
             put(&mut body, "disk", disk);
-            put(&mut body, "bus", bus.map(DiskBus::wire));
+            put(&mut body, "bus", bus.map(DiskBus::api_name));
             attach(session, &volume, &vm, &body, &wait).await
         }
         VolumeCommand::Detach { volume, vm, wait } => detach(session, &volume, &vm, &wait).await,
@@ -271,50 +276,54 @@ async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     put(&mut spec, "size", args.size.map(|size| size.0));
     put(&mut spec, "image", args.image.as_deref());
     put(&mut spec, "pool", args.pool.as_deref());
-    put(&mut spec, "format", args.format.map(DiskFormat::wire));
+    put(&mut spec, "format", args.format.map(DiskFormat::api_name));
     args.limits.put(&mut spec);
-    let answer = session.create(&NOUN, &draft(&args.name, &args.labels, &spec)).await?;
-    let sentence = format!("{} created", NOUN.display_name(&args.name));
-    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, &args.name))).await
+    standard::create(session, &NOUN, &args.name, &args.labels, &spec, &args.wait).await
 }
 
 async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
-    let from = session.read(&NOUN, &args.from).await?;
+    let from = session.get(&NOUN, &args.from).await?.spec;
     let mut source = json!({"volume": args.from});
     put(&mut source, "snapshot", args.snapshot.as_deref());
     // A clone inherits the pool and format of its source.
-    let (pool, format) = (&from["spec"]["pool"], &from["spec"]["format"]);
-    let mut spec = json!({"source": source, "pool": pool, "format": format});
+    let mut spec = json!({"source": source, "pool": from.pool, "format": from.format});
     put(&mut spec, "size", args.size.map(|size| size.0));
-    let answer = session.create(&NOUN, &draft(&args.name, &args.labels, &spec)).await?;
-    let sentence = format!("{} created", NOUN.display_name(&args.name));
-    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, &args.name))).await
+    standard::create(session, &NOUN, &args.name, &args.labels, &spec, &args.wait).await
 }
 
 async fn resize(session: &Session, args: &ResizeArgs) -> Result<()> {
     let patch = json!({"spec": {"size": args.size.0}});
     let call = ApiRequest::patch(NOUN.path(&session.project, &args.name), &patch);
-    let answer = session.client.call(call).await?;
-    let (called, size) = (NOUN.display_name(&args.name), args.size);
-    if answer.task.is_some() {
-        let (wait, sentence) = (args.wait.clone(), format!("{called} resized to {size}"));
-        return task::wait_and_report(session, answer, &wait, &sentence, Some((&NOUN, &args.name)))
-            .await;
+    let response = session.client.call(call).await?;
+    let (display_name, size) = (NOUN.display_name(&args.name), args.size);
+    if response.task.is_some() {
+        let (wait, sentence) = (args.wait.clone(), format!("{display_name} resized to {size}"));
+        return task::wait_and_report(
+            session,
+            response,
+            &wait,
+            &sentence,
+            Some(NOUN.path(&session.project, &args.name)),
+        )
+        .await;
     }
     // No task was created, because this size had already been requested.
-    let mut volume = answer.value;
+    let mut volume = response.value;
     if args.wait.no_wait {
-        return session.report(&format!("{called} is resizing to {size}"), &volume);
+        return session.report(&format!("{display_name} is resizing to {size}"), &volume);
     }
-    let generation = number(&volume, "/meta/generation");
-    while number(&volume, "/status/data/observed_generation") < generation {
-        tokio::time::sleep(POLL_INTERVAL).await;
+    let generation = decode_field::<Meta>(&volume, "meta")?.generation;
+    let data = loop {
+        match decode_field::<VolumeStatus>(&volume, "status")?.data {
+            Some(data) if data.observed_generation >= generation => break data,
+            _ => tokio::time::sleep(POLL_INTERVAL).await,
+        }
         volume = session.read(&NOUN, &args.name).await?;
-    }
-    match ["error", "grow_error"].iter().find_map(|field| trouble(&volume, field)) {
-        None => session.report(&format!("{called} resized to {size}"), &volume),
+    };
+    match data.error.or(data.grow_error).map(reported) {
+        None => session.report(&format!("{display_name} resized to {size}"), &volume),
         Some(error) => {
-            let message = format!("{called} was not resized: {}", error.message);
+            let message = format!("{display_name} was not resized: {}", error.message);
             let again = "the resize is retried automatically; see `novacron volume show`";
             let hint = error.hint.iter().map(String::as_str).chain([again]).collect::<Vec<_>>();
             Err(Failure { message, ..error.clone() }.hint(hint.join("; ")))
@@ -322,33 +331,21 @@ async fn resize(session: &Session, args: &ResizeArgs) -> Result<()> {
     }
 }
 
-/// The error that the node reports in a status field of the volume, if any.
-fn trouble(volume: &Value, field: &str) -> Option<Failure> {
-    let error =
-        volume.pointer(&format!("/status/data/{field}")).filter(|error| !error.is_null())?;
-    Some(reported(error, "the node reported no reason"))
-}
-
 /// Formats a clone's source (`data`, `data at before`), even if the source has since changed or
 /// been deleted.
-fn source(volume: &Value) -> String {
-    let of = text(volume, "/spec/source/volume");
-    match text(volume, "/spec/source/snapshot").as_str() {
-        NONE => of,
-        snapshot => format!("{of} at {snapshot}"),
-    }
+fn source(volume: &Object<Volume>) -> String {
+    text(&volume.spec.source.as_ref().map(|source| match &source.snapshot {
+        None => source.volume.to_string(),
+        Some(snapshot) => format!("{} at {snapshot}", source.volume),
+    }))
 }
 
 async fn export(session: &Session, args: &ExportArgs) -> Result<()> {
-    let format = args.format.map(|format| ("format", format.wire()));
+    let format = args.format.map(|format| ("format", format.api_name()));
     let snapshot = args.snapshot.as_deref().map(|snapshot| ("snapshot", snapshot));
     let query = query(format.into_iter().chain(snapshot));
     let path = NOUN.path(&session.project, &args.name) + "/export" + &query;
     download::save(session, path, &args.file, Some(NOUN.display_name(&args.name))).await
-}
-
-fn number(object: &Value, pointer: &str) -> u64 {
-    object.pointer(pointer).and_then(Value::as_u64).unwrap_or(0)
 }
 
 async fn attach(
@@ -359,10 +356,17 @@ async fn attach(
     wait: &WaitArgs,
 ) -> Result<()> {
     let path = vm::NOUN.path(&session.project, vm) + "/attach";
-    let answer = session.client.call(ApiRequest::post(path, body)).await?;
+    let response = session.client.call(ApiRequest::post(path, body)).await?;
     let sentence =
         format!("{} attached to {}", NOUN.display_name(volume), vm::NOUN.display_name(vm));
-    task::wait_and_report(session, answer, wait, &sentence, Some((&vm::NOUN, vm))).await?;
+    task::wait_and_report(
+        session,
+        response,
+        wait,
+        &sentence,
+        Some(vm::NOUN.path(&session.project, vm)),
+    )
+    .await?;
     if !wait.no_wait && session.is_table() {
         set::print_pending_changes(session, &session.read(&vm::NOUN, vm).await?);
     }
@@ -371,8 +375,15 @@ async fn attach(
 
 async fn detach(session: &Session, volume: &str, vm: &str, wait: &WaitArgs) -> Result<()> {
     let path = vm::NOUN.path(&session.project, vm) + "/detach";
-    let answer = session.client.call(ApiRequest::post(path, &json!({"volume": volume}))).await?;
+    let response = session.client.call(ApiRequest::post(path, &json!({"volume": volume}))).await?;
     let sentence =
         format!("{} detached from {}", NOUN.display_name(volume), vm::NOUN.display_name(vm));
-    task::wait_and_report(session, answer, wait, &sentence, Some((&vm::NOUN, vm))).await
+    task::wait_and_report(
+        session,
+        response,
+        wait,
+        &sentence,
+        Some(vm::NOUN.path(&session.project, vm)),
+    )
+    .await
 }

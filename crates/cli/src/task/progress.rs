@@ -10,7 +10,7 @@ use crate::output;
 pub struct Progress {
     bar: Option<ProgressBar>,
     title: String,
-    said: String,
+    last_line: String,
 }
 
 impl Progress {
@@ -24,7 +24,7 @@ impl Progress {
             bar.enable_steady_tick(Duration::from_millis(120));
             bar
         });
-        Self { bar, title, said: String::new() }
+        Self { bar, title, last_line: String::new() }
     }
 
     pub fn rename(&mut self, title: impl Into<String>) {
@@ -53,10 +53,10 @@ impl Progress {
             Some(tenths) => format!("{}: {step} {} %", self.title, tenths.min(10) * 10),
             None => format!("{}: {step}", self.title),
         };
-        if line == self.said {
+        if line == self.last_line {
             return None;
         }
-        self.said.clone_from(&line);
+        self.last_line.clone_from(&line);
         Some(line)
     }
 }
@@ -90,13 +90,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_terminal_each_tenth_is_said_once() {
+    fn piped_progress_prints_every_ten_percent_once() {
         let mut progress = Progress::on("import image \"debian\"".into(), false);
         assert!(progress.next_line("waiting", 0, 0).is_some());
         assert!(progress.next_line("waiting", 0, 0).is_none());
-        let said: Vec<String> =
+        let last_line: Vec<String> =
             (0..=1000).filter_map(|done| progress.next_line("downloading", done, 1000)).collect();
-        assert_eq!(said.len(), 11);
-        assert_eq!(said[5], "import image \"debian\": downloading 50 %");
+        assert_eq!(last_line.len(), 11);
+        assert_eq!(last_line[5], "import image \"debian\": downloading 50 %");
     }
 }

@@ -1,24 +1,26 @@
 //! `novacron quota …`: resource quotas for projects, organizations, users and the whole system.
 
 use clap::{Args, Subcommand};
-use novacron_model::tenancy::quota::{QuotaResource, QuotaSubject};
-use novacron_model::{Bytes, Name, ProjectName, Quota, Seconds, Time};
+use novacron_model::tenancy::project::ProjectStatus;
+use novacron_model::tenancy::quota::{QuotaResource, QuotaSpec, QuotaStatus, QuotaSubject};
+use novacron_model::{Bytes, Name, Object, ProjectName, Quota, Seconds, Time};
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put, typed};
 use crate::client::ApiRequest;
+use crate::decode::decode_field;
 use crate::failure::{DENIED, Failure, NOT_FOUND, Result};
 use crate::resource_kind::ResourceKind;
 use crate::session::{Session, now};
-use crate::table::{self, Column, NONE, age, text};
+use crate::table::{self, Column, duration, text};
 use crate::tenancy::project;
 use crate::verbs::{ListArgs, list};
 use crate::{output, prompt};
 
-pub const NOUN: ResourceKind = ResourceKind::of::<Quota>(&[
-    Column::new("Scope", |quota, _| text(quota, "/meta/name")),
-    Column::new("Used", |quota, _| used(quota)),
-    Column::new("Age", |quota, now| age(quota, "/meta/created", now)).right(),
+pub const NOUN: ResourceKind<Quota> = ResourceKind::new(&[
+    Column::new("Scope", |quota| text(&quota.meta.name)),
+    Column::new("Used", used),
+    Column::AGE,
 ]);
 
 #[derive(Debug, Clone, Subcommand)]
@@ -87,14 +89,14 @@ impl HolderArgs {
 type Limit = (QuotaResource, Option<u64>);
 
 fn limit(text: &str) -> Result<Limit, String> {
-    let (what, amount) = text.split_once('=').ok_or("write WHAT=AMOUNT, such as vms=10")?;
-    let what = typed::<QuotaResource>(what)?;
+    let (resource, amount) = text.split_once('=').ok_or("write WHAT=AMOUNT, such as vms=10")?;
+    let resource = typed::<QuotaResource>(resource)?;
     let amount = match amount {
         "none" => None,
-        _ if what.is_bytes() => Some(typed::<Bytes>(amount)?.0),
+        _ if resource.is_bytes() => Some(typed::<Bytes>(amount)?.0),
         _ => Some(amount.parse().map_err(|_| format!("\"{amount}\" is not a number"))?),
     };
-    Ok((what, amount))
+    Ok((resource, amount))
 }
 
 fn rate(text: &str) -> Result<Value, String> {
@@ -110,14 +112,14 @@ pub async fn run(session: &Session, command: QuotaCommand) -> Result<()> {
             set(session, &holder.holder(session)?, &hard, &soft, burst, requests).await
         }
         QuotaCommand::Show { holder } => show(session, &holder.holder(session)?).await,
-        QuotaCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
+        QuotaCommand::List(args) => list::list(session, &NOUN, &args).await,
         QuotaCommand::Delete { holder, yes } => {
             let holder = holder.holder(session)?;
             let question = format!("Remove all limits from {}?", holder.display_name());
             prompt::confirm_on_terminal(&question, yes)?;
             let path = NOUN.path(&session.project, &holder.to_string());
-            let answer = session.client.call(ApiRequest::delete(path)).await?;
-            session.report(&format!("quota of {} removed", holder.display_name()), &answer.value)
+            let response = session.client.call(ApiRequest::delete(path)).await?;
+            session.report(&format!("quota of {} removed", holder.display_name()), &response.value)
         }
     }
 }
@@ -142,19 +144,20 @@ async fn set(
     };
     let name = holder.to_string();
     let patch = json!({"spec": spec(|limits| changes(limits).collect())});
-    let answer = match session.client.call(ApiRequest::patch(NOUN.path("", &name), &patch)).await {
+    let response = match session.client.call(ApiRequest::patch(NOUN.path("", &name), &patch)).await
+    {
         Err(failure) if failure.exit == NOT_FOUND => {
             let spec =
                 spec(|limits| changes(limits).filter(|(_, amount)| !amount.is_null()).collect());
             session.create(&NOUN, &draft(&name, &LabelArgs::default(), &spec)).await?
         }
-        answer => answer?,
+        response => response?,
     };
-    output::value(session.format, &answer.value, || sheet(&answer.value))
+    print(session, &response.value)
 }
 
 fn changes(limits: &[Limit]) -> impl Iterator<Item = (String, Value)> {
-    limits.iter().map(|(what, amount)| (what.as_str().to_owned(), json!(amount)))
+    limits.iter().map(|(resource, amount)| (resource.as_str().to_owned(), json!(amount)))
 }
 
 /// Prints a quota. A caller who may not read quotas still sees those of their own projects, from
@@ -165,66 +168,84 @@ async fn show(session: &Session, holder: &QuotaSubject) -> Result<()> {
             if matches!(failure.exit, NOT_FOUND | DENIED) =>
         {
             let project = session.read(&project::NOUN, name.as_str()).await?;
+            if session.is_table() {
+                let status: ProjectStatus = decode_field(&project, "status")?;
+                let spec = QuotaSpec { hard: status.quota, ..QuotaSpec::default() };
+                let status = QuotaStatus { used: status.used, ..QuotaStatus::default() };
+                return output::line(format_usage(&spec, &status));
+            }
             let status = &project["status"];
             json!({"spec": {"hard": status["quota"]}, "status": {"used": status["used"]}})
         }
         (quota, _) => quota?,
     };
-    output::value(session.format, &quota, || sheet(&quota))
+    print(session, &quota)
 }
 
-const ROWS: &[Column] = &[
-    Column::new("Resource", |row, _| text(row, "/what")),
-    Column::new("Used", |row, _| text(row, "/used")).right(),
-    Column::new("Soft", |row, _| text(row, "/soft")).right(),
-    Column::new("Hard", |row, _| text(row, "/hard")).right(),
-    Column::new("Above the soft limit", since),
+fn print(session: &Session, quota: &Value) -> Result<()> {
+    session.print(quota, |quota: &Object<Quota>| format_usage(&quota.spec, &quota.status))
+}
+
+/// The formatted usage and limits of one resource.
+#[derive(Default)]
+struct Row {
+    resource: &'static str,
+    used: Option<String>,
+    soft: Option<String>,
+    hard: Option<String>,
+    over_since: Option<Time>,
+}
+
+const ROWS: &[Column<Row>] = &[
+    Column::new("Resource", |row| text(&row.resource)),
+    Column::number("Used", |row| text(&row.used)),
+    Column::number("Soft", |row| text(&row.soft)),
+    Column::number("Hard", |row| text(&row.hard)),
+    Column::timed("Above the soft limit", since),
 ];
 
-fn since(row: &Value, now: Time) -> String {
-    let age = age(row, "/over", now);
-    if age == NONE { age } else { format!("for {age}") }
+fn since(row: &Row, now: Time) -> String {
+    text(&row.over_since.map(|time| format!("for {}", duration(now.since(time)))))
+}
+
+fn format_amount(resource: QuotaResource, amount: u64) -> String {
+    if resource.is_bytes() { Bytes(amount).to_string() } else { amount.to_string() }
 }
 
 /// Formats one row for each resource that is in use or limited.
-fn sheet(quota: &Value) -> String {
-    let amount = |what: QuotaResource, pointer: &str| {
-        let amount = quota.pointer(pointer)?.get(what.as_str())?.as_u64()?;
-        Some(if what.is_bytes() { Bytes(amount).to_string() } else { amount.to_string() })
+fn format_usage(spec: &QuotaSpec, status: &QuotaStatus) -> String {
+    let row = |resource: QuotaResource| {
+        let [used, soft, hard] = [&status.used, &spec.soft, &spec.hard]
+            .map(|amounts| amounts.get(&resource).map(|amount| format_amount(resource, *amount)));
+        (used.is_some() || soft.is_some() || hard.is_some()).then(|| Row {
+            resource: resource.as_str(),
+            used: used.or_else(|| Some("0".to_owned())),
+            soft,
+            hard,
+            over_since: status.over.get(&resource).copied(),
+        })
     };
-    let row = |what: QuotaResource| {
-        let used = amount(what, "/status/used");
-        let (soft, hard) = (amount(what, "/spec/soft"), amount(what, "/spec/hard"));
-        let shown = used.is_some() || soft.is_some() || hard.is_some();
-        let used = used.unwrap_or_else(|| "0".to_owned());
-        let over = quota.pointer("/status/over").and_then(|over| over.get(what.as_str()));
-        let row =
-            json!({"what": what.as_str(), "used": used, "soft": soft, "hard": hard, "over": over});
-        shown.then_some(row)
-    };
-    let rate =
-        quota["spec"].get("requests").map(|rate| json!({"what": "requests/s", "hard": rate}));
-    let rows: Vec<Value> = QuotaResource::ALL.into_iter().filter_map(row).chain(rate).collect();
-    let over = rows.iter().any(|row| row["over"].is_string());
+    let rate = spec.requests.map(|rate| Row {
+        resource: "requests/s",
+        hard: Some(rate.to_string()),
+        ..Row::default()
+    });
+    let rows: Vec<Row> = QuotaResource::ALL.into_iter().filter_map(row).chain(rate).collect();
+    let over = rows.iter().any(|row| row.over_since.is_some());
     let columns = if over { ROWS } else { &ROWS[..ROWS.len() - 1] };
     table::list(columns, &rows, now())
 }
 
 /// `vms 3 of 10, memory 6 GiB of 64 GiB`
-fn used(quota: &Value) -> String {
-    let hard = quota.pointer("/spec/hard").and_then(Value::as_object);
-    let of = |(name, limit): (&String, &Value)| {
-        let what: QuotaResource = name.parse().ok()?;
-        let used = quota.pointer("/status/used").and_then(|used| used[name].as_u64());
-        let (used, limit) = (used.unwrap_or(0), limit.as_u64()?);
-        Some(if what.is_bytes() {
-            format!("{name} {} of {}", Bytes(used), Bytes(limit))
-        } else {
-            format!("{name} {used} of {limit}")
-        })
-    };
-    let used: Vec<String> = hard.into_iter().flatten().filter_map(of).collect();
-    if used.is_empty() { NONE.to_owned() } else { used.join(", ") }
+fn used(quota: &Object<Quota>) -> String {
+    let limits = quota.spec.hard.iter().map(|(&resource, &limit)| {
+        let used = quota.status.used.get(&resource).copied().unwrap_or(0);
+        let [used, limit] = [used, limit].map(|amount| format_amount(resource, amount));
+        format!("{} {used} of {limit}", resource.as_str())
+    });
+    let mut limits: Vec<String> = limits.collect();
+    limits.sort();
+    text(&limits)
 }
 
 #[cfg(test)]
@@ -232,6 +253,7 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
+    use crate::decode::fixture;
 
     #[test]
     fn a_limit_is_an_amount_of_something() {
@@ -244,16 +266,16 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_is_shown_beside_what_there_is() {
-        let quota = json!({
+    fn quota_shows_usage_and_limits() {
+        let quota: Object<Quota> = fixture(json!({
             "spec": {"hard": {"vms": 10, "memory": 64_u64 << 30}, "soft": {"vms": 8}},
-            "status": {"used": {"vms": 9, "volumes": 2}, "over": {}}});
+            "status": {"used": {"vms": 9, "volumes": 2}, "over": {}}}));
         expect![[r"
             RESOURCE  USED  SOFT    HARD
             vms          9     8      10
             memory       0     -  64 GiB
             volumes      2     -       -"]]
-        .assert_eq(&sheet(&quota));
+        .assert_eq(&format_usage(&quota.spec, &quota.status));
         assert_eq!(used(&quota), "memory 0 B of 64 GiB, vms 9 of 10");
     }
 }

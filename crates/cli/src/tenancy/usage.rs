@@ -3,26 +3,45 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use novacron_model::Time;
-use serde_json::{Value, json};
+use novacron_model::tenancy::usage::{Consumption, UsageReport};
+use novacron_model::{ProjectName, Time};
 
 use crate::client::path::query;
+use crate::download;
 use crate::failure::Result;
-use crate::monitoring::history::{parse_time, place};
+use crate::monitoring::history::{parse_time, scope_path};
 use crate::session::{Session, now};
 use crate::table::{self, Column, text};
-use crate::{download, output};
 
-const COLUMNS: &[Column] = &[
-    Column::new("From", |row, _| text(row, "/start")),
-    Column::new("Project", |row, _| text(row, "/project")),
-    Column::new("vCPU hours", |row, _| hours(row, "vcpu_hours")).right(),
-    Column::new("Memory GiB hours", |row, _| hours(row, "memory_gib_hours")).right(),
-    Column::new("Storage GiB hours", |row, _| hours(row, "storage_gib_hours")).right(),
+const COLUMNS: &[Column<Row>] = &[
+    Column::new("From", |row| text(&row.start)),
+    Column::new("Project", |row| text(&row.project)),
+    Column::number("vCPU hours", |row| format!("{:.2}", row.used.vcpu_hours)),
+    Column::number("Memory GiB hours", |row| format!("{:.2}", row.used.memory_gib_hours)),
+    Column::number("Storage GiB hours", |row| format!("{:.2}", row.used.storage_gib_hours)),
 ];
 
-fn hours(row: &Value, of: &str) -> String {
-    format!("{:.2}", row["used"][of].as_f64().unwrap_or_default())
+/// The usage of one project in one period, or the total.
+struct Row {
+    start: String,
+    project: Option<ProjectName>,
+    used: Consumption,
+}
+
+fn format_report(report: &UsageReport) -> String {
+    let mut rows: Vec<Row> = report
+        .rows
+        .iter()
+        .map(|row| Row {
+            start: row.start.to_string(),
+            project: Some(row.project.clone()),
+            used: row.used,
+        })
+        .collect();
+    if rows.len() != 1 {
+        rows.push(Row { start: "total".to_owned(), project: None, used: report.total });
+    }
+    table::list(COLUMNS, &rows, now())
 }
 
 #[derive(Debug, Clone, Args)]
@@ -54,14 +73,9 @@ pub async fn run(session: &Session, args: &UsageArgs) -> Result<()> {
         ("format", format),
     ];
     let pairs = pairs.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    let path = format!("{}/usage{}", place(session, args.all), query(pairs));
+    let path = format!("{}/usage{}", scope_path(session, args.all), query(pairs));
     if let Some(file) = &args.csv {
         return download::save(session, path, file, None).await;
     }
-    let report = session.client.get(&path).await?;
-    let mut rows = report["rows"].as_array().cloned().unwrap_or_default();
-    if rows.len() != 1 {
-        rows.push(json!({"start": "total", "used": report["total"]}));
-    }
-    output::value(session.format, &report, || table::list(COLUMNS, &rows, now()))
+    session.print(&session.client.get(&path).await?, format_report)
 }

@@ -25,11 +25,11 @@ impl FdPassingStream {
 
     fn send(&self, file: &OwnedFd, bytes: &[u8]) -> io::Result<usize> {
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
-        let mut beside = SendAncillaryBuffer::new(&mut space);
+        let mut ancillary = SendAncillaryBuffer::new(&mut space);
         let files = [file.as_fd()];
-        beside.push(SendAncillaryMessage::ScmRights(&files));
+        ancillary.push(SendAncillaryMessage::ScmRights(&files));
         let bytes = [IoSlice::new(bytes)];
-        Ok(sendmsg(&self.stream, &bytes, &mut beside, SendFlags::NOSIGNAL)?)
+        Ok(sendmsg(&self.stream, &bytes, &mut ancillary, SendFlags::NOSIGNAL)?)
     }
 }
 
@@ -92,11 +92,11 @@ mod tests {
         stream.readable().await.unwrap();
         let mut bytes = vec![0; 64];
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(4))];
-        let mut beside = RecvAncillaryBuffer::new(&mut space);
+        let mut ancillary = RecvAncillaryBuffer::new(&mut space);
         let into = &mut [IoSliceMut::new(&mut bytes)];
-        let length = recvmsg(stream, into, &mut beside, RecvFlags::empty()).unwrap().bytes;
+        let length = recvmsg(stream, into, &mut ancillary, RecvFlags::empty()).unwrap().bytes;
         bytes.truncate(length);
-        let files = beside.drain().flat_map(|message| match message {
+        let files = ancillary.drain().flat_map(|message| match message {
             RecvAncillaryMessage::ScmRights(files) => files.collect(),
             _ => Vec::new(),
         });
@@ -108,16 +108,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, "content").unwrap();
-        let (ours, theirs) = UnixStream::pair().unwrap();
-        let mut handing = FdPassingStream::new(ours, File::open(&path).unwrap().into());
-        handing.write_all(b"PUT").await.unwrap();
-        let (bytes, mut files) = received(&theirs).await;
+        let (client, server) = UnixStream::pair().unwrap();
+        let mut stream = FdPassingStream::new(client, File::open(&path).unwrap().into());
+        stream.write_all(b"PUT").await.unwrap();
+        let (bytes, mut files) = received(&server).await;
         assert_eq!((bytes.as_slice(), files.len()), (&b"PUT"[..], 1));
         let mut content = String::new();
         File::from(files.remove(0)).read_to_string(&mut content).unwrap();
         assert_eq!(content, "content");
-        handing.write_all(b"GET").await.unwrap();
-        let (bytes, files) = received(&theirs).await;
+        stream.write_all(b"GET").await.unwrap();
+        let (bytes, files) = received(&server).await;
         assert_eq!((bytes.as_slice(), files.len()), (&b"GET"[..], 0));
     }
 }

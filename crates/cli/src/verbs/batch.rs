@@ -37,11 +37,11 @@ mod tests {
 
     #[test]
     fn the_first_failure_decides_the_exit_code() {
-        let mut several = BatchResult::default();
-        assert_eq!(several.take(Ok(1)), Ok(Some(1)));
-        assert_eq!(several.take(Err::<(), _>(Failure::silent(3))), Ok(None));
-        assert_eq!(several.take(Err::<(), _>(Failure::silent(4))), Ok(None));
-        assert_eq!(several.end(), Err(Failure::silent(3)));
+        let mut batch = BatchResult::default();
+        assert_eq!(batch.take(Ok(1)), Ok(Some(1)));
+        assert_eq!(batch.take(Err::<(), _>(Failure::silent(3))), Ok(None));
+        assert_eq!(batch.take(Err::<(), _>(Failure::silent(4))), Ok(None));
+        assert_eq!(batch.end(), Err(Failure::silent(3)));
         assert_eq!(BatchResult::default().end(), Ok(()));
         assert!(BatchResult::default().take(Err::<(), _>(Failure::signalled(2))).is_err());
     }

@@ -5,23 +5,23 @@ use std::fmt::Write;
 
 use clap::Args;
 use novacron_model::key::display_kind;
-use serde_json::Value;
+use novacron_model::request::DeletePreview;
+use novacron_model::{Kind, ObjectRef};
 
 use super::batch::BatchResult;
 use super::selector::Selector;
 use crate::args::WaitArgs;
 use crate::client::ApiRequest;
+use crate::decode::decode;
 use crate::failure::Result;
-use crate::output;
-use crate::prompt;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::task;
+use crate::{output, prompt, task};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct DeleteArgs {
     #[command(flatten)]
-    pub chosen: Selector,
+    pub selector: Selector,
 
     /// Skip the confirmation prompt
     #[arg(short, long)]
@@ -40,51 +40,66 @@ pub struct DeleteArgs {
     pub wait: WaitArgs,
 }
 
-pub async fn delete(session: &Session, noun: &ResourceKind, args: &DeleteArgs) -> Result<()> {
-    let mut several = BatchResult::default();
+pub async fn delete<K: Kind>(
+    session: &Session,
+    noun: &ResourceKind<K>,
+    args: &DeleteArgs,
+) -> Result<()> {
+    let mut batch = BatchResult::default();
     let mut names = Vec::new();
-    for name in &args.chosen.names(session, noun).await? {
-        if let Some(preview) = several.take(preview(session, noun, name).await)? {
-            output::note(described(noun, name, &preview));
+    for name in &args.selector.names(session, noun).await? {
+        if let Some(preview) = batch.take(preview(session, noun, name).await)? {
+            output::note(describe(noun, name, &preview));
             names.push(name.clone());
         }
     }
     if names.is_empty() {
-        return several.end();
+        return batch.end();
     }
     prompt::confirm("Delete?", args.yes)?;
-    let mut going = Vec::new();
+    let mut started = Vec::new();
     for name in names {
         let call = ApiRequest::delete(path(session, noun, &name, args));
-        if let Some(answer) = several.take(session.client.call(call).await)? {
-            going.push((name, answer));
+        if let Some(response) = batch.take(session.client.call(call).await)? {
+            started.push((name, response));
         }
     }
-    for (name, answer) in going {
-        let gone = format!("{} deleted", noun.display_name(&name));
-        several.take(task::wait_and_report(session, answer, &args.wait, &gone, None).await)?;
+    for (name, response) in started {
+        let message = format!("{} deleted", noun.display_name(&name));
+        batch.take(task::wait_and_report(session, response, &args.wait, &message, None).await)?;
     }
-    several.end()
+    batch.end()
 }
 
-async fn preview(session: &Session, noun: &ResourceKind, name: &str) -> Result<Value> {
+async fn preview<K: Kind>(
+    session: &Session,
+    noun: &ResourceKind<K>,
+    name: &str,
+) -> Result<DeletePreview> {
     let call = ApiRequest::delete(noun.path(&session.project, name) + "?dry_run=true");
-    Ok(session.client.call(call).await?.value)
+    decode(&session.client.call(call).await?.value)
 }
 
-fn path(session: &Session, noun: &ResourceKind, name: &str, args: &DeleteArgs) -> String {
+fn path<K: Kind>(
+    session: &Session,
+    noun: &ResourceKind<K>,
+    name: &str,
+    args: &DeleteArgs,
+) -> String {
     let pairs = [("force", args.force), ("unprotect", args.unprotect)];
     let pairs = pairs.into_iter().filter(|(_, on)| *on).map(|(name, _)| (name, "true"));
     noun.path(&session.project, name) + &crate::client::path::query(pairs)
 }
 
-fn described(noun: &ResourceKind, name: &str, preview: &Value) -> String {
+fn describe<K: Kind>(noun: &ResourceKind<K>, name: &str, preview: &DeletePreview) -> String {
     let mut text = format!("{} will be deleted", noun.display_name(name));
-    let others = references(preview, "goes", |kind, other| kind != noun.kind || other != name);
+    let others = display_names(
+        preview.goes.iter().filter(|other| other.kind != noun.kind || other.name != name),
+    );
     if !others.is_empty() {
         let _ = write!(text, ", along with {}", others.join(", "));
     }
-    let stays = references(preview, "stays", |_, _| true);
+    let stays = display_names(preview.stays.iter());
     if !stays.is_empty() {
         let verb = if stays.len() == 1 { "is kept" } else { "are kept" };
         let _ = write!(text, "; {} {verb}", stays.join(", "));
@@ -92,36 +107,33 @@ fn described(noun: &ResourceKind, name: &str, preview: &Value) -> String {
     text
 }
 
-fn references(preview: &Value, list: &str, keep: impl Fn(&str, &str) -> bool) -> Vec<String> {
-    let items = preview.get(list).and_then(Value::as_array);
-    let pairs = items.into_iter().flatten().filter_map(|item| {
-        let kind = item.get("kind")?.as_str()?;
-        Some((kind, item.get("name")?.as_str()?))
-    });
-    pairs
-        .filter(|(kind, name)| keep(kind, name))
-        .map(|(kind, name)| format!("{} \"{name}\"", display_kind(kind)))
-        .collect()
+fn display_names<'a>(objects: impl Iterator<Item = &'a ObjectRef>) -> Vec<String> {
+    objects.map(|object| format!("{} \"{}\"", display_kind(&object.kind), object.name)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use novacron_model::Vm;
-    use serde_json::json;
 
     use super::*;
 
     #[test]
-    fn what_goes_and_what_stays_is_said() {
-        let noun = ResourceKind::of::<Vm>(&[]);
-        let preview = json!({
-            "goes": [{"kind": "vm", "name": "web"}, {"kind": "volume", "name": "web-root"}],
-            "stays": [{"kind": "volume", "name": "data"}],
-        });
+    fn preview_lists_deleted_and_kept_objects() {
+        let noun = ResourceKind::<Vm>::new(&[]);
+        let object = |kind: &str, name: &str| ObjectRef {
+            kind: kind.into(),
+            project: None,
+            name: name.into(),
+            uid: uuid::Uuid::nil(),
+        };
+        let preview = DeletePreview {
+            goes: vec![object("vm", "web"), object("volume", "web-root")],
+            stays: vec![object("volume", "data")],
+        };
         assert_eq!(
-            described(&noun, "web", &preview),
+            describe(&noun, "web", &preview),
             "VM \"web\" will be deleted, along with volume \"web-root\"; volume \"data\" is kept"
         );
-        assert_eq!(described(&noun, "web", &Value::Null), "VM \"web\" will be deleted");
+        assert_eq!(describe(&noun, "web", &DeletePreview::default()), "VM \"web\" will be deleted");
     }
 }

@@ -5,6 +5,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use http::header::IF_MATCH;
+use novacron_model::Kind;
 use serde_json::{Map, Value, json};
 
 use crate::client::ApiRequest;
@@ -15,11 +16,11 @@ use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::verbs::set::print_pending_changes;
 
-/// Opens the editor; what changed is sent as a merge patch, refused if the object changed meanwhile.
-pub async fn edit(session: &Session, noun: &ResourceKind, name: &str) -> Result<()> {
+/// Opens the editor; sends the changes as a merge patch that fails if the object has changed.
+pub async fn edit<K: Kind>(session: &Session, noun: &ResourceKind<K>, name: &str) -> Result<()> {
     let path = noun.path(&session.project, name);
-    let answer = session.client.call(ApiRequest::get(&path)).await?;
-    let before = editable(&answer.value);
+    let response = session.client.call(ApiRequest::get(&path)).await?;
+    let before = editable(&response.value);
     let draft = Draft::new(noun, name, &before)?;
     run_editor(&draft.path).await?;
     let after = draft.read()?;
@@ -29,15 +30,15 @@ pub async fn edit(session: &Session, noun: &ResourceKind, name: &str) -> Result<
         return Ok(());
     }
     let mut call = ApiRequest::patch(&path, &change);
-    if let Some(etag) = answer.etag {
+    if let Some(etag) = response.etag {
         call = call.header(IF_MATCH, etag);
     }
     let kept = draft.path.display().to_string();
     match session.client.call(call).await {
-        Ok(answer) => {
+        Ok(response) => {
             draft.remove();
-            session.report(&format!("{} changed", noun.display_name(name)), &answer.value)?;
-            print_pending_changes(session, &answer.value);
+            session.report(&format!("{} changed", noun.display_name(name)), &response.value)?;
+            print_pending_changes(session, &response.value);
             Ok(())
         }
         Err(failure) => {
@@ -47,7 +48,7 @@ pub async fn edit(session: &Session, noun: &ResourceKind, name: &str) -> Result<
     }
 }
 
-/// What a user may change.
+/// The editable fields. They stay JSON, to keep the fields that this version does not know.
 fn editable(object: &Value) -> Value {
     let part = |name: &str| object["meta"].get(name).cloned().unwrap_or_else(|| json!({}));
     json!({
@@ -61,7 +62,7 @@ struct Draft {
 }
 
 impl Draft {
-    fn new(noun: &ResourceKind, name: &str, content: &Value) -> Result<Self> {
+    fn new<K: Kind>(noun: &ResourceKind<K>, name: &str, content: &Value) -> Result<Self> {
         let file = format!("novacron-{}-{}.yaml", noun.kind, uuid::Uuid::new_v4());
         let path = std::env::temp_dir().join(file);
         let mut file =
@@ -84,7 +85,7 @@ impl Draft {
     }
 
     fn remove(self) {
-        // A leftover in the temporary directory harms nobody.
+        // A leftover in the temporary directory is harmless.
         let _ = std::fs::remove_file(self.path);
     }
 }
@@ -103,7 +104,7 @@ async fn run_editor(path: &Path) -> Result<()> {
     Err(Failure::failed(format!("the editor {editor} failed; nothing was changed")))
 }
 
-/// The merge patch (RFC 7396) that makes `after` of `before`.
+/// The merge patch (RFC 7396) that turns `before` into `after`.
 fn difference(before: &Value, after: &Value) -> Value {
     let (Value::Object(before), Value::Object(after)) = (before, after) else {
         return after.clone();

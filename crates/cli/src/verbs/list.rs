@@ -1,14 +1,17 @@
 //! `list`: fetches all pages of a collection and prints them as a table, JSON or YAML.
 
 use clap::Args;
+use novacron_model::{Kind, Object};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::client::path::query;
-use crate::failure::{Failure, Result};
+use crate::decode::decode;
+use crate::failure::Result;
 use crate::output;
 use crate::resource_kind::ResourceKind;
-use crate::session::{Session, now};
-use crate::table::{self, text};
+use crate::session::Session;
+use crate::table;
 
 /// The API's maximum page size.
 const PAGE: usize = 1000;
@@ -29,21 +32,60 @@ pub struct ListArgs {
     pub limit: Option<usize>,
 }
 
-/// Prints the objects for which `keep` returns true.
-pub async fn list(
+/// Prints all objects of a kind.
+pub async fn list<K: Kind>(
     session: &Session,
-    noun: &ResourceKind,
+    noun: &ResourceKind<K>,
     args: &ListArgs,
-    keep: impl Fn(&Value) -> bool,
 ) -> Result<()> {
+    list_matching(session, noun, args, None::<fn(&Object<K>) -> bool>).await
+}
+
+/// Prints the objects that pass `filter`, if there is one. An object that does not decode cannot be
+/// tested, so a filter skips it with a warning.
+pub async fn list_matching<K: Kind>(
+    session: &Session,
+    noun: &ResourceKind<K>,
+    args: &ListArgs,
+    filter: Option<impl Fn(&Object<K>) -> bool>,
+) -> Result<()> {
+    let keep = |object: &Value| {
+        let Some(filter) = &filter else { return true };
+        let decoded =
+            decode(object).inspect_err(|failure| table::warn_undecodable(object, failure));
+        decoded.is_ok_and(|decoded| filter(&decoded))
+    };
     let objects = objects(session, &noun.collection(&session.project), args, keep).await?;
     if session.is_table() && objects.is_empty() {
         output::note(format!("no {}", noun.many()));
         return Ok(());
     }
-    let shown = Value::Array(objects);
-    let objects = shown.as_array().map(Vec::as_slice).unwrap_or_default();
-    output::value(session.format, &shown, || table::list(noun.columns, objects, now()))
+    session.print_list(noun.columns, &objects)
+}
+
+/// One page of a list. The items stay JSON, so that each is decoded on its own.
+#[derive(Deserialize)]
+pub struct Page {
+    pub items: Vec<Value>,
+    #[serde(default)]
+    pub revision: u64,
+    #[serde(default, rename = "next_page_token")]
+    next_token: Option<String>,
+    #[serde(default)]
+    unreadable: Vec<Unreadable>,
+}
+
+/// An object that exists but that the server cannot read.
+#[derive(Deserialize)]
+struct Unreadable {
+    name: String,
+    reason: String,
+}
+
+impl Page {
+    pub async fn fetch(session: &Session, path: &str) -> Result<Self> {
+        decode(&session.client.get(path).await?)
+    }
 }
 
 /// Fetches pages until the collection ends or the limit is reached.
@@ -61,23 +103,15 @@ pub async fn objects(
         pairs.extend(args.labels.iter().map(|label| ("label", label.as_str())));
         pairs.extend(args.sort.iter().map(|sort| ("sort", sort.as_str())));
         pairs.extend(page_token.iter().map(|token| ("page_token", token.as_str())));
-        let mut page = session.client.get(&format!("{collection}{}", query(pairs))).await?;
-        let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
-            return Err(Failure::failed("the server's response contains no list of items"));
-        };
-        objects.extend(items.into_iter().filter(|item| keep(item)));
-        unreadable(&page);
-        page_token = page.get("next_page_token").and_then(Value::as_str).map(str::to_owned);
+        let page = Page::fetch(session, &format!("{collection}{}", query(pairs))).await?;
+        objects.extend(page.items.into_iter().filter(|item| keep(item)));
+        for Unreadable { name, reason } in page.unreadable {
+            output::note(format!("\"{name}\": {reason}"));
+        }
+        page_token = page.next_token;
         if objects.len() >= enough || page_token.is_none() {
             objects.truncate(enough);
             return Ok(objects);
         }
-    }
-}
-
-/// Reports on stderr the objects that exist but that the server cannot read.
-fn unreadable(page: &Value) {
-    for object in page.get("unreadable").and_then(Value::as_array).into_iter().flatten() {
-        output::note(format!("\"{}\": {}", text(object, "/name"), text(object, "/reason")));
     }
 }

@@ -1,13 +1,14 @@
 //! Selects the objects that a command acts on, by name or by label.
 
 use clap::Args;
+use novacron_model::Kind;
 use novacron_model::key::display_kind;
 
 use super::list::{self, ListArgs};
+use crate::decode::object_name;
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::text;
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct Selector {
@@ -25,7 +26,11 @@ impl Selector {
     }
 
     /// Resolves the selection to names. Fails if no object matches.
-    pub async fn names(&self, session: &Session, noun: &ResourceKind) -> Result<Vec<String>> {
+    pub async fn names<K: Kind>(
+        &self,
+        session: &Session,
+        noun: &ResourceKind<K>,
+    ) -> Result<Vec<String>> {
         if !self.names.is_empty() {
             return Ok(self.names.clone());
         }
@@ -40,6 +45,6 @@ impl Selector {
             );
             return Err(Failure::new(NOT_FOUND, message));
         }
-        Ok(found.iter().map(|object| text(object, "/meta/name")).collect())
+        Ok(found.iter().filter_map(object_name).map(str::to_owned).collect())
     }
 }

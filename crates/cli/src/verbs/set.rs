@@ -1,18 +1,21 @@
 //! `set`: changes fields and labels with a merge patch.
 
+use novacron_model::Kind;
+use novacron_model::compute::vm::Pending;
 use serde_json::{Value, json};
 
 use crate::args::LabelArgs;
 use crate::client::ApiRequest;
+use crate::decode::decode_field;
 use crate::failure::{Failure, Result};
 use crate::output;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 
 /// Patches `spec` (an object with only the fields that were given) and labels.
-pub async fn set(
+pub async fn set<K: Kind>(
     session: &Session,
-    noun: &ResourceKind,
+    noun: &ResourceKind<K>,
     name: &str,
     labels: &LabelArgs,
     spec: Value,
@@ -30,15 +33,17 @@ pub async fn set(
         );
     }
     let call = ApiRequest::patch(noun.path(&session.project, name), &patch);
-    let answer = session.client.call(call).await?;
-    session.report(&format!("{} changed", noun.display_name(name)), &answer.value)?;
-    print_pending_changes(session, &answer.value);
+    let response = session.client.call(call).await?;
+    session.report(&format!("{} changed", noun.display_name(name)), &response.value)?;
+    print_pending_changes(session, &response.value);
     Ok(())
 }
 
 /// Prints the changes that take effect only after the guest restarts.
 pub fn print_pending_changes(session: &Session, object: &Value) {
-    let pending = crate::compute::vm::pending(object);
+    // Only a VM's status has `pending`; for other kinds the list is empty.
+    let pending: Vec<Pending> = decode_field(&object["status"], "pending").unwrap_or_default();
+    let pending = crate::compute::vm::format_pending(&pending);
     if session.is_table() && !pending.is_empty() {
         output::note(pending);
     }

@@ -4,50 +4,50 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::program::{at, feed, run};
-use crate::server::{Reply, Seen, Server, ok, problem};
+use crate::program::{client_for, feed, run};
+use crate::server::{RecordedRequest, Reply, Server, UID, meta, ok, problem};
 use crate::waiting::{ID, task};
 
 fn preview() -> Value {
-    json!({"goes": [{"kind": "vm", "name": "web", "uid": "u"},
-            {"kind": "volume", "name": "web-root", "uid": "u"}],
-        "stays": [{"kind": "volume", "name": "data", "uid": "u"}]})
+    json!({"goes": [{"kind": "vm", "name": "web", "uid": UID},
+            {"kind": "volume", "name": "web-root", "uid": UID}],
+        "stays": [{"kind": "volume", "name": "data", "uid": UID}]})
 }
 
 #[tokio::test]
 async fn nothing_is_deleted_without_a_yes() {
     let server = Server::start(|_| ok(preview()));
-    let did = run(&server, "delete web").await;
-    assert_eq!(did.code, 2, "{did:?}");
+    let result = run(&server, "delete web").await;
+    assert_eq!(result.code, 2, "{result:?}");
     let goes =
         "VM \"web\" will be deleted, along with volume \"web-root\"; volume \"data\" is kept\n";
-    assert!(did.err.starts_with(goes) && did.err.contains("--yes"), "{}", did.err);
+    assert!(result.err.starts_with(goes) && result.err.contains("--yes"), "{}", result.err);
     assert_eq!(server.shared.lines(), ["DELETE /v1/projects/default/vms/web?dry_run=true"]);
 }
 
 #[tokio::test]
-async fn delete_says_what_goes_and_waits_until_it_is_gone() {
+async fn delete_previews_and_waits_for_its_task() {
     let server = Server::start(|seen| match seen.path.as_str() {
         path if path.contains("dry_run") => ok(preview()),
         path if path.contains("/tasks/") => ok(task("succeeded", Value::Null)),
         _ => Reply::Json(202, vec![], task("running", Value::Null)),
     });
-    let did = run(&server, "delete web --yes --force --unprotect").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "VM \"web\" deleted\n"), "{did:?}");
+    let result = run(&server, "delete web --yes --force --unprotect").await;
+    assert_eq!((result.code, result.out.as_str()), (0, "VM \"web\" deleted\n"), "{result:?}");
     server.shared.only("DELETE /v1/projects/default/vms/web?dry_run=true");
     server.shared.only("DELETE /v1/projects/default/vms/web?force=true&unprotect=true");
 }
 
 #[tokio::test]
-async fn what_is_gone_at_once_needs_no_task() {
+async fn immediate_delete_needs_no_task() {
     let server = Server::start(|seen| match seen.path.as_str() {
         path if path.contains("dry_run") => ok(json!({"goes": [], "stays": []})),
         _ => Reply::Empty,
     });
-    let did = run(&server, "network delete lan --yes").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "network \"lan\" deleted\n"), "{did:?}");
-    let did = run(&server, "token revoke ci").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "token \"ci\" revoked\n"), "{did:?}");
+    let result = run(&server, "network delete lan --yes").await;
+    assert_eq!((result.code, result.out.as_str()), (0, "network \"lan\" deleted\n"), "{result:?}");
+    let result = run(&server, "token revoke ci").await;
+    assert_eq!((result.code, result.out.as_str()), (0, "token \"ci\" revoked\n"), "{result:?}");
 }
 
 #[tokio::test]
@@ -55,19 +55,19 @@ async fn exec_is_binary_safe_and_ends_with_the_guests_code() {
     let server = Server::start(|_| {
         ok(json!({"exit_code": 42, "stdout": "AP8NCg==", "stderr": "/g==", "truncated": false}))
     });
-    let mut command = at(&server);
+    let mut command = client_for(&server);
     command.args(["exec", "web", "--env", "A=b", "--timeout", "5m", "--", "cat", "-n"]);
-    let did = feed(command, b"\x00\xff\r\n").await;
-    assert_eq!(did.code, 42, "{did:?}");
-    assert_eq!(did.raw.stdout, b"\x00\xff\r\n");
-    assert_eq!(did.raw.stderr, b"\xfe");
+    let result = feed(command, b"\x00\xff\r\n").await;
+    assert_eq!(result.code, 42, "{result:?}");
+    assert_eq!(result.raw.stdout, b"\x00\xff\r\n");
+    assert_eq!(result.raw.stderr, b"\xfe");
     let sent = server.shared.only("POST /v1/projects/default/vms/web/exec").json();
     let expected =
         json!({"argv": ["cat", "-n"], "env": ["A=b"], "stdin": "AP8NCg==", "timeout": 300});
     assert_eq!(sent, expected);
-    let did = run(&server, "exec web -o json -- cat").await;
-    assert_eq!(did.code, 42, "also where the result is an object: {did:?}");
-    assert!(did.out.contains("\"exit_code\": 42"), "{did:?}");
+    let result = run(&server, "exec web -o json -- cat").await;
+    assert_eq!(result.code, 42, "also where the result is an object: {result:?}");
+    assert!(result.out.contains("\"exit_code\": 42"), "{result:?}");
 }
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn exec_without_input_sends_none() {
 }
 
 #[tokio::test]
-async fn files_go_and_come_byte_for_byte() {
+async fn file_push_and_pull_are_binary_safe() {
     let content: Vec<u8> = (0..300_000_u32).flat_map(u32::to_le_bytes).collect();
     let there = content.clone();
     let server = Server::start(move |seen| match seen.method.as_str() {
@@ -86,37 +86,37 @@ async fn files_go_and_come_byte_for_byte() {
         _ => Reply::Bytes(there.clone()),
     });
     std::fs::write(server.home().join("a"), &content).unwrap();
-    let did = run(&server, "file push a web:/etc/b").await;
-    assert_eq!(did.code, 0, "{did:?}");
+    let result = run(&server, "file push a web:/etc/b").await;
+    assert_eq!(result.code, 0, "{result:?}");
     let put = server.shared.only("PUT /v1/projects/default/vms/web/files?path=%2Fetc%2Fb");
     assert!(put.body == content);
     assert_eq!(put.headers["content-length"], content.len().to_string());
-    let did = run(&server, "file pull web:/etc/b").await;
-    assert_eq!(did.code, 0, "{did:?}");
+    let result = run(&server, "file pull web:/etc/b").await;
+    assert_eq!(result.code, 0, "{result:?}");
     assert!(std::fs::read(server.home().join("b")).unwrap() == content);
-    let did = run(&server, "file pull web:/etc/b -").await;
-    assert!(did.raw.stdout == content);
+    let result = run(&server, "file pull web:/etc/b -").await;
+    assert!(result.raw.stdout == content);
 }
 
 #[tokio::test]
 async fn half_a_file_is_not_left_behind() {
     let server = Server::start(|_| Reply::Broken(vec![1, 2, 3]));
     std::fs::write(server.home().join("b"), "before").unwrap();
-    let did = run(&server, "file pull web:/etc/b").await;
-    assert_eq!(did.code, 6, "{did:?}");
+    let result = run(&server, "file pull web:/etc/b").await;
+    assert_eq!(result.code, 6, "{result:?}");
     assert_eq!(std::fs::read(server.home().join("b")).unwrap(), b"before");
     let entries = std::fs::read_dir(server.home()).unwrap();
     let left: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
     assert!(!left.iter().any(|name| name.to_string_lossy().ends_with(".part")), "{left:?}");
 }
 
-/// A file was handed over. Older daemons take that for a part of an upload without a byte.
-fn is_handed(seen: &Seen) -> bool {
+/// Whether the request passes a file descriptor. Older daemons treat it as an empty chunk.
+fn passes_descriptor(seen: &RecordedRequest) -> bool {
     seen.headers.contains_key("upload-from")
 }
 
 #[tokio::test]
-async fn a_file_is_handed_over_and_not_sent() {
+async fn local_import_passes_a_file_descriptor() {
     let server = Server::start(|seen| match (seen.method.as_str(), seen.path.as_str()) {
         ("GET", path) if path.contains("/tasks/") => ok(task("succeeded", Value::Null)),
         ("GET", _) => ok(json!({"status": {"location": {"node": "n1"}}})),
@@ -124,8 +124,8 @@ async fn a_file_is_handed_over_and_not_sent() {
         _ => Reply::Json(201, vec![], json!({})),
     });
     std::fs::write(server.home().join("disk.img"), vec![7; 1 << 20]).unwrap();
-    let did = run(&server, "image import disk.img").await;
-    assert_eq!(did.code, 0, "{did:?}");
+    let result = run(&server, "image import disk.img").await;
+    assert_eq!(result.code, 0, "{result:?}");
     let put = server.shared.only("PUT");
     assert_eq!(put.headers["upload-from"], "descriptor");
     assert_eq!((&put.headers["upload-offset"], put.body.len()), (&"0".parse().unwrap(), 0));
@@ -133,11 +133,11 @@ async fn a_file_is_handed_over_and_not_sent() {
 }
 
 #[tokio::test]
-async fn a_file_that_did_not_come_through_is_sent() {
+async fn rejected_descriptor_falls_back_to_upload() {
     let server = Server::start(|seen| match (seen.method.as_str(), seen.path.as_str()) {
         ("GET", path) if path.contains("/tasks/") => ok(task("succeeded", Value::Null)),
         ("GET", _) => ok(json!({"status": {"location": {"node": "n1"}}})),
-        ("PUT", _) if is_handed(seen) => {
+        ("PUT", _) if passes_descriptor(seen) => {
             let problem = json!({"status": 422, "code": "invalid", "detail": "no open file came",
                 "field": "Upload-From"});
             Reply::Json(422, vec![], problem)
@@ -146,8 +146,8 @@ async fn a_file_that_did_not_come_through_is_sent() {
         _ => Reply::Json(201, vec![], json!({})),
     });
     std::fs::write(server.home().join("disk.img"), "content").unwrap();
-    let did = run(&server, "image import disk.img").await;
-    assert_eq!(did.code, 0, "{did:?}");
+    let result = run(&server, "image import disk.img").await;
+    assert_eq!(result.code, 0, "{result:?}");
     assert_eq!(
         server.shared.seen.lock().unwrap().iter().filter(|s| s.body == "content").count(),
         1
@@ -159,27 +159,28 @@ async fn an_image_is_sent_whole_and_waited_for() {
     let (placed, taken) = (AtomicBool::new(false), AtomicBool::new(false));
     let server = Server::start(move |seen| match (seen.method.as_str(), seen.path.as_str()) {
         ("GET", path) if path.contains("/tasks/") => ok(task("succeeded", Value::Null)),
+        ("GET", path) if path.ends_with("/content") => ok(json!({"offset": 0, "complete": false})),
         ("GET", _) if !placed.swap(true, Ordering::SeqCst) => ok(json!({"status": {}})),
         ("GET", _) => ok(json!({"status": {"location": {"node": "n1"}}})),
         ("PUT", _) if !placed.load(Ordering::SeqCst) => panic!("the image has no node"),
-        ("PUT", _) if is_handed(seen) => ok(json!({"offset": 0, "complete": false})),
+        ("PUT", _) if passes_descriptor(seen) => ok(json!({"offset": 0, "complete": false})),
         ("PUT", _) if !taken.swap(true, Ordering::SeqCst) => problem(503, "unavailable", "busy"),
         ("PUT", _) => Reply::Json(202, vec![], task("running", Value::Null)),
         _ => Reply::Json(201, vec![], json!({})),
     });
     let content = vec![7; 1 << 20];
     std::fs::write(server.home().join("Disk.qcow2"), &content).unwrap();
-    let did = run(&server, "image import Disk.qcow2 --sha256 AB").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "image \"disk\" is ready\n"), "{did:?}");
-    assert!(did.err.contains("uploading 100 %"), "{}", did.err);
+    let result = run(&server, "image import Disk.qcow2 --sha256 AB").await;
+    assert_eq!((result.code, result.out.as_str()), (0, "image \"disk\" is ready\n"), "{result:?}");
+    assert!(result.err.contains("uploading 100 %"), "{}", result.err);
     let draft = server.shared.only("POST /v1/projects/default/images").json();
     let expected = json!({"meta": {"name": "disk"},
         "spec": {"source": {"upload": {}}, "sha256": "ab"}});
     assert_eq!(draft, expected);
     let seen = server.shared.seen.lock().unwrap();
     let puts: Vec<_> =
-        seen.iter().filter(|seen| seen.method == "PUT" && !is_handed(seen)).collect();
-    assert_eq!(puts.len(), 2, "the first was not taken");
+        seen.iter().filter(|seen| seen.method == "PUT" && !passes_descriptor(seen)).collect();
+    assert_eq!(puts.len(), 2, "the first attempt was rejected");
     for put in puts {
         assert_eq!(put.path, "/v1/projects/default/images/disk/content");
         assert!(put.body == content);
@@ -190,7 +191,7 @@ async fn an_image_is_sent_whole_and_waited_for() {
 }
 
 #[tokio::test]
-async fn an_upload_goes_on_where_it_was_cut() {
+async fn interrupted_upload_resumes() {
     let cut = AtomicBool::new(false);
     let server = Server::start(move |seen| match (seen.method.as_str(), seen.path.as_str()) {
         ("GET", path) if path.contains("/tasks/") => ok(task("succeeded", Value::Null)),
@@ -198,18 +199,18 @@ async fn an_upload_goes_on_where_it_was_cut() {
             ok(json!({"offset": 300_000, "complete": false}))
         }
         ("GET", _) => ok(json!({"status": {"location": {"node": "n1"}}})),
-        ("PUT", _) if is_handed(seen) => ok(json!({"offset": 0, "complete": false})),
+        ("PUT", _) if passes_descriptor(seen) => ok(json!({"offset": 0, "complete": false})),
         ("PUT", _) if !cut.swap(true, Ordering::SeqCst) => problem(503, "unavailable", "ending"),
         ("PUT", _) => Reply::Json(202, vec![], task("running", Value::Null)),
         _ => Reply::Json(201, vec![], json!({})),
     });
     let content: Vec<u8> = (0..1_000_000_u32).map(|n| n.to_le_bytes()[1]).collect();
     std::fs::write(server.home().join("disk.img"), &content).unwrap();
-    let did = run(&server, "image import disk.img").await;
-    assert_eq!(did.code, 0, "{did:?}");
+    let result = run(&server, "image import disk.img").await;
+    assert_eq!(result.code, 0, "{result:?}");
     let seen = server.shared.seen.lock().unwrap();
     let puts: Vec<_> =
-        seen.iter().filter(|seen| seen.method == "PUT" && !is_handed(seen)).collect();
+        seen.iter().filter(|seen| seen.method == "PUT" && !passes_descriptor(seen)).collect();
     assert_eq!(puts.len(), 2);
     assert_eq!(puts[1].headers["upload-offset"], "300000");
     assert_eq!(puts[1].headers["upload-length"], "1000000");
@@ -232,13 +233,13 @@ async fn an_upload_that_fails_leaves_no_image() {
         "GET" => ok(json!({"status": {"location": {"node": "n1"}}})),
         _ => Reply::Json(201, vec![], json!({})),
     });
-    let did = run(&server, "image import missing.qcow2").await;
-    assert_eq!(did.code, 2, "{did:?}");
+    let result = run(&server, "image import missing.qcow2").await;
+    assert_eq!(result.code, 2, "{result:?}");
     assert!(server.shared.lines().is_empty(), "nothing is made for a file that is not there");
     std::fs::write(server.home().join("x.img"), "x").unwrap();
-    let did = run(&server, "image import x.img").await;
-    assert_eq!(did.code, 2, "{did:?}");
-    assert!(did.err.contains("backing file"), "{}", did.err);
+    let result = run(&server, "image import x.img").await;
+    assert_eq!(result.code, 2, "{result:?}");
+    assert!(result.err.contains("backing file"), "{}", result.err);
     server.shared.only("DELETE /v1/projects/default/images/x?force=true");
 }
 
@@ -251,8 +252,8 @@ async fn a_create_that_broke_is_tried_once_more_under_the_same_key() {
         }
         Reply::Json(201, vec![], json!({}))
     });
-    let did = run(&server, "network create lan").await;
-    assert_eq!(did.code, 0, "{did:?}");
+    let result = run(&server, "network create lan").await;
+    assert_eq!(result.code, 0, "{result:?}");
     let seen = server.shared.seen.lock().unwrap();
     assert_eq!(seen.len(), 2);
     assert_eq!(seen[0].headers["idempotency-key"], seen[1].headers["idempotency-key"]);
@@ -274,44 +275,44 @@ async fn set_sends_only_what_changes() {
 async fn edit_sends_the_difference_under_the_etag_that_was_read() {
     let server = Server::start(|_| {
         let object = json!({"meta": {"name": "web", "labels": {"a": "1"}},
-            "spec": {"cpus": 2, "memory": 1}, "status": {}});
+            "spec": {"cpus": 2, "memory": 1, "from_the_future": true}, "status": {}});
         Reply::Json(200, vec![("etag", "\"9\"".into())], object)
     });
-    let mut command = at(&server);
+    let mut command = client_for(&server);
     command.env("EDITOR", "sed -i s/cpus:.2/cpus:\\ 4/").env("PATH", "/usr/bin:/bin");
     command.env("TMPDIR", server.home()).args(["edit", "web"]);
-    let did = feed(command, b"").await;
-    assert_eq!(did.code, 0, "{did:?}");
+    let result = feed(command, b"").await;
+    assert_eq!(result.code, 0, "{result:?}");
     let patch = server.shared.only("PATCH");
     assert_eq!(patch.json(), json!({"spec": {"cpus": 4}}));
     assert_eq!(patch.headers["if-match"], "\"9\"");
-    let mut command = at(&server);
+    let mut command = client_for(&server);
     command.env("EDITOR", "true").env("PATH", "/usr/bin:/bin").args(["edit", "web"]);
-    let did = feed(command, b"").await;
-    assert!(did.code == 0 && did.err.contains("nothing changed"), "{did:?}");
+    let result = feed(command, b"").await;
+    assert!(result.code == 0 && result.err.contains("nothing changed"), "{result:?}");
 }
 
 #[tokio::test]
-async fn a_tokens_secret_stands_alone_on_stdout() {
+async fn token_create_prints_only_the_secret() {
     let server = Server::start(|_| {
         Reply::Json(201, vec![], json!({"meta": {"name": "ci"}, "spec": {}, "secret": "s3cret"}))
     });
-    let did = run(&server, "token create ci --description builds --expires 30d").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "s3cret\n"));
+    let result = run(&server, "token create ci --description builds --expires 30d").await;
+    assert_eq!((result.code, result.out.as_str()), (0, "s3cret\n"));
     let draft = server.shared.only("POST /v1/tokens").json();
     assert_eq!(draft["spec"]["description"], "builds");
     assert!(draft["spec"]["expires"].as_str().unwrap().ends_with('Z'), "{draft}");
 }
 
 #[tokio::test]
-async fn what_lets_a_node_join_stands_alone_on_stdout() {
+async fn join_token_create_prints_only_the_secret() {
     let server = Server::start(|_| {
         let token = json!({"meta": {"name": "join-1"}, "spec": {}, "secret": "novacron-join-x"});
         Reply::Json(201, vec![], token)
     });
-    let did = run(&server, "cluster token create --role witness --ttl 2h --loopback").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "novacron-join-x\n"), "{did:?}");
-    assert_eq!(did.err, "", "nobody sits there");
+    let result = run(&server, "cluster token create --role witness --ttl 2h --loopback").await;
+    assert_eq!((result.code, result.out.as_str()), (0, "novacron-join-x\n"), "{result:?}");
+    assert_eq!(result.err, "", "no guidance without a terminal");
     let draft = server.shared.only("POST /v1/join-tokens").json();
     assert_eq!(draft["spec"]["role"], "witness");
     assert_eq!(draft["spec"]["loopback"], true);
@@ -320,51 +321,55 @@ async fn what_lets_a_node_join_stands_alone_on_stdout() {
 }
 
 #[tokio::test]
-async fn a_join_token_is_left_to_the_server_where_nothing_is_said() {
+async fn join_token_defaults_come_from_the_server() {
     let server = Server::start(|_| Reply::Json(201, vec![], json!({"secret": "x"})));
     run(&server, "cluster token create").await;
     assert_eq!(server.shared.only("POST /v1/join-tokens").json()["spec"], json!({}));
 }
 
 #[tokio::test]
-async fn the_cluster_is_told_in_a_sentence() {
+async fn cluster_status_prints_a_summary() {
     let server = Server::start(|_| {
-        let a = json!({"name": "a", "role": "auto", "voter": true, "leader": true, "address": ""});
-        ok(json!({"summary": "losing node \"a\" stops the cluster", "members": [a]}))
+        let a = json!({"name": "a", "role": "auto", "voter": true, "leader": true, "number": 1});
+        ok(json!({"summary": "losing node \"a\" stops the cluster", "members": [a],
+            "term": 1, "voters": 1, "tolerates": 0}))
     });
-    let did = run(&server, "cluster status").await;
-    assert!(did.out.starts_with("losing node \"a\" stops the cluster\n\nNAME"), "{did:?}");
+    let result = run(&server, "cluster status").await;
+    assert!(result.out.starts_with("losing node \"a\" stops the cluster\n\nNAME"), "{result:?}");
     server.shared.only("GET /v1/cluster");
-    let did = run(&server, "cluster status -o json").await;
-    assert_eq!(serde_json::from_str::<Value>(&did.out).unwrap()["members"][0]["name"], "a");
+    let result = run(&server, "cluster status -o json").await;
+    assert_eq!(serde_json::from_str::<Value>(&result.out).unwrap()["members"][0]["name"], "a");
 }
 
 #[tokio::test]
 async fn members_are_promoted_and_removed_by_name() {
     let server = Server::start(|seen| match seen.method.as_str() {
         "DELETE" if seen.path.contains("dry_run") => {
-            ok(json!({"goes": [{"kind": "node", "name": "c"}], "stays": []}))
+            ok(json!({"goes": [{"kind": "node", "name": "c", "uid": UID}], "stays": []}))
         }
         _ => ok(json!({})),
     });
-    let did = run(&server, "cluster promote a b").await;
-    let said = "member \"a\" promoted\nmember \"b\" promoted\n";
-    assert_eq!((did.code, did.out.as_str()), (0, said), "{did:?}");
+    let result = run(&server, "cluster promote a b").await;
+    let expected = "member \"a\" promoted\nmember \"b\" promoted\n";
+    assert_eq!((result.code, result.out.as_str()), (0, expected), "{result:?}");
     server.shared.only("POST /v1/members/a/promote");
-    assert_eq!(run(&server, "cluster remove c").await.code, 2, "it asks");
-    let did = run(&server, "cluster remove c --yes --force").await;
-    assert!(did.err.contains("member \"c\" will be deleted, along with node \"c\""), "{did:?}");
+    assert_eq!(run(&server, "cluster remove c").await.code, 2, "requires confirmation");
+    let result = run(&server, "cluster remove c --yes --force").await;
+    assert!(
+        result.err.contains("member \"c\" will be deleted, along with node \"c\""),
+        "{result:?}"
+    );
     server.shared.only("DELETE /v1/members/c?force=true");
 }
 
 #[tokio::test]
-async fn a_zone_is_given_and_taken() {
+async fn node_zone_is_set_and_cleared() {
     let server = Server::start(|_| ok(json!({})));
     run(&server, "node set a --zone z1").await;
     let sent = server.shared.only("PATCH /v1/nodes/a").json();
     assert_eq!(sent, json!({"spec": {"zone": "z1"}}));
     let server = Server::start(|_| ok(json!({})));
-    let mut command = at(&server);
+    let mut command = client_for(&server);
     command.args(["node", "set", "a", "--zone", ""]);
     feed(command, b"").await;
     let sent = server.shared.only("PATCH /v1/nodes/a").json();
@@ -377,35 +382,45 @@ async fn resize_waits_for_its_task() {
         path if path.contains("/tasks/") => ok(task("succeeded", Value::Null)),
         _ => Reply::Json(200, vec![("novacron-task", ID.to_owned())], json!({"meta": {}})),
     });
-    let did = run(&server, "volume resize data 2GiB").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "volume \"data\" resized to 2 GiB\n"), "{did:?}");
-    let did = run(&server, "volume resize data 2GiB --no-wait").await;
-    assert_eq!((did.code, did.out), (0, format!("{ID}\n")));
+    let result = run(&server, "volume resize data 2GiB").await;
+    assert_eq!(
+        (result.code, result.out.as_str()),
+        (0, "volume \"data\" resized to 2 GiB\n"),
+        "{result:?}"
+    );
+    let result = run(&server, "volume resize data 2GiB --no-wait").await;
+    assert_eq!((result.code, result.out), (0, format!("{ID}\n")));
 }
 
 #[tokio::test]
-async fn a_resize_that_was_asked_for_before_waits_until_the_volume_has_grown_or_cannot() {
+async fn repeated_resize_waits_for_success_or_failure() {
     let volume = |observed: u64, error: Value| {
         let data = json!({"observed_generation": observed, "grow_error": error});
-        ok(json!({"meta": {"generation": 2}, "status": {"data": data}}))
+        ok(json!({"meta": meta("data"), "status": {"data": data}}))
     };
     let server = Server::start(move |seen| match seen.method.as_str() {
         "PATCH" => volume(1, Value::Null),
         _ => volume(2, Value::Null),
     });
-    let did = run(&server, "volume resize data 2GiB").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "volume \"data\" resized to 2 GiB\n"), "{did:?}");
+    let result = run(&server, "volume resize data 2GiB").await;
+    assert_eq!(
+        (result.code, result.out.as_str()),
+        (0, "volume \"data\" resized to 2 GiB\n"),
+        "{result:?}"
+    );
     let sent = server.shared.only("PATCH /v1/projects/default/volumes/data").json();
     assert_eq!(sent, json!({"spec": {"size": 2_u64 << 30}}));
 
-    let server = Server::start(move |_| volume(2, json!({"message": "the disk is full"})));
-    let did = run(&server, "volume resize data 2GiB").await;
-    assert_eq!(did.code, 1, "{did:?}");
-    assert!(did.err.contains("was not resized: the disk is full"), "{did:?}");
+    let server = Server::start(move |_| {
+        volume(2, json!({"code": "internal", "message": "the disk is full"}))
+    });
+    let result = run(&server, "volume resize data 2GiB").await;
+    assert_eq!(result.code, 1, "{result:?}");
+    assert!(result.err.contains("was not resized: the disk is full"), "{result:?}");
 }
 
 #[tokio::test]
-async fn a_clone_says_what_it_has_not() {
+async fn clone_prints_its_warnings() {
     let server = Server::start(|seen| match seen.path.as_str() {
         path if path.contains("/tasks/") => ok(task("succeeded", Value::Null)),
         _ => {
@@ -415,9 +430,9 @@ async fn a_clone_says_what_it_has_not() {
             Reply::Json(202, vec![], begun)
         }
     });
-    let did = run(&server, "clone web web2 --snapshot before --start").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "VM \"web2\" is running\n"), "{did:?}");
-    assert!(did.err.contains("port 80 stays"), "{did:?}");
+    let result = run(&server, "clone web web2 --snapshot before --start").await;
+    assert_eq!((result.code, result.out.as_str()), (0, "VM \"web2\" is running\n"), "{result:?}");
+    assert!(result.err.contains("port 80 stays"), "{result:?}");
     let sent = server.shared.only("POST /v1/projects/default/vms/web/clone").json();
     assert_eq!(sent, json!({"name": "web2", "snapshot": "before", "run": "running"}));
     run(&server, "clone web web3 --no-wait").await;
@@ -427,10 +442,10 @@ async fn a_clone_says_what_it_has_not() {
 #[tokio::test]
 async fn a_copy_of_a_volume_is_like_its_source() {
     let server = Server::start(|_| {
-        ok(json!({"meta": {"name": "data"}, "spec": {"pool": "fast", "format": "raw"}}))
+        ok(json!({"meta": meta("data"), "spec": {"pool": "fast", "format": "raw"}}))
     });
-    let did = run(&server, "volume clone data data2 --size 2GiB").await;
-    assert_eq!(did.code, 0, "{did:?}");
+    let result = run(&server, "volume clone data data2 --size 2GiB").await;
+    assert_eq!(result.code, 0, "{result:?}");
     let sent = server.shared.only("POST /v1/projects/default/volumes").json();
     let source = json!({"volume": "data"});
     let spec = json!({"source": source, "pool": "fast", "format": "raw", "size": 2_u64 << 30});
@@ -458,16 +473,16 @@ async fn a_snapshot_is_named_by_vm_and_name() {
 }
 
 #[tokio::test]
-async fn a_sign_in_link_stands_alone_on_stdout() {
+async fn web_prints_only_the_link() {
     let server = Server::start(|_| {
         ok(json!({"url": "http://127.0.0.1:7600/#code=x", "expires": "2026-01-31T12:00:00Z"}))
     });
-    let did = run(&server, "web").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "http://127.0.0.1:7600/#code=x\n"));
+    let result = run(&server, "web").await;
+    assert_eq!((result.code, result.out.as_str()), (0, "http://127.0.0.1:7600/#code=x\n"));
 }
 
 #[tokio::test]
-async fn top_shows_the_busiest_first_and_names_what_is_not_there() {
+async fn top_sorts_by_cpu_and_reports_unknown_vms() {
     let server = Server::start(|_| {
         let used =
             |cpu: u64| json!({"cpu": cpu, "memory": 1 << 20, "time": "2030-01-31T12:00:00Z"});
@@ -475,47 +490,51 @@ async fn top_shows_the_busiest_first_and_names_what_is_not_there() {
         let stopped = json!({"name": "off", "cpus": 1, "memory_max": 1 << 30, "trend": []});
         ok(json!({"step": 15, "items": [vm("idle", 10), vm("busy", 1500), stopped]}))
     });
-    let did = run(&server, "top idle busy off gone").await;
-    assert_eq!((did.code, did.err.as_str()), (0, "there is no VM \"gone\"\n"), "{did:?}");
-    let names: Vec<&str> = did.out.lines().filter_map(|line| line.split(' ').next()).collect();
-    assert_eq!(names, ["NAME", "busy", "idle", "off"], "{}", did.out);
-    assert!(did.out.contains("75%"), "{}", did.out);
+    let result = run(&server, "top idle busy off gone").await;
+    assert_eq!((result.code, result.err.as_str()), (0, "there is no VM \"gone\"\n"), "{result:?}");
+    let names: Vec<&str> = result.out.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert_eq!(names, ["NAME", "busy", "idle", "off"], "{}", result.out);
+    assert!(result.out.contains("75%"), "{}", result.out);
     server.shared.only("GET /v1/projects/default/figures?names=idle%2Cbusy%2Coff%2Cgone");
-    let did = run(&server, "top").await;
-    assert!(did.out.contains("idle") && !did.out.contains("off"), "{}", did.out);
-    let did = run(&server, "top -o json").await;
-    let shown: Value = serde_json::from_str(&did.out).unwrap();
-    assert_eq!(shown.as_array().map(Vec::len), Some(3), "what is stopped too");
+    let result = run(&server, "top").await;
+    assert!(result.out.contains("idle") && !result.out.contains("off"), "{}", result.out);
+    let result = run(&server, "top -o json").await;
+    let shown: Value = serde_json::from_str(&result.out).unwrap();
+    assert_eq!(shown.as_array().map(Vec::len), Some(3), "includes stopped VMs");
 }
 
 #[tokio::test]
-async fn figures_of_the_last_hour_stand_line_by_line() {
+async fn metrics_print_one_row_per_sample() {
     let server = Server::start(|seen| {
         let point = json!({"time": "2030-01-31T12:00:15.000Z", "cpu": 500, "memory": 1 << 20});
         let points = if seen.path.contains("/none/") { vec![] } else { vec![point] };
         ok(json!({"step": 15, "cpus": 2, "memory_max": 1 << 30, "points": points}))
     });
-    let did = run(&server, "vm figures web").await;
-    let line = did.out.lines().last().unwrap_or_default();
-    assert!(line.starts_with("2030-01-31T12:00:15Z  25%"), "{did:?}");
-    let did = run(&server, "node figures none").await;
-    let said = "no metrics in the last hour for node \"none\"\n";
-    assert_eq!((did.code, did.out.as_str(), did.err.as_str()), (0, "", said), "{did:?}");
+    let result = run(&server, "vm figures web").await;
+    let line = result.out.lines().last().unwrap_or_default();
+    assert!(line.starts_with("2030-01-31T12:00:15Z  25%"), "{result:?}");
+    let result = run(&server, "node figures none").await;
+    let expected = "no metrics in the last hour for node \"none\"\n";
+    assert_eq!(
+        (result.code, result.out.as_str(), result.err.as_str()),
+        (0, "", expected),
+        "{result:?}"
+    );
 }
 
 #[tokio::test]
-async fn a_volume_that_waits_for_a_restart_is_said_to_and_is_no_failure() {
+async fn attach_that_needs_a_restart_succeeds_with_a_note() {
     let server = Server::start(|seen| match seen.path.as_str() {
         path if path.contains("/tasks/") => ok(task("succeeded", Value::Null)),
         path if path.ends_with("/attach") => Reply::Json(202, vec![], task("running", Value::Null)),
         _ => ok(json!({"meta": {"name": "web"}, "status": {"pending": [
             {"field": "spec.disks", "text": "disk \"data\" added", "reason": "no hot-plug"}]}})),
     });
-    let did = run(&server, "volume attach data web --bus sata").await;
-    assert_eq!(did.code, 0, "{did:?}");
+    let result = run(&server, "volume attach data web --bus sata").await;
+    assert_eq!(result.code, 0, "{result:?}");
     let body = json!({"volume": "data", "bus": "sata"});
     assert_eq!(server.shared.only("POST /v1/projects/default/vms/web/attach").json(), body);
-    assert!(did.err.contains("disk \"data\" added after restart (no hot-plug)"), "{did:?}");
-    let did = run(&server, "volume attach data web --bus scsi").await;
-    assert_eq!(did.code, 2, "{did:?}");
+    assert!(result.err.contains("disk \"data\" added after restart (no hot-plug)"), "{result:?}");
+    let result = run(&server, "volume attach data web --bus scsi").await;
+    assert_eq!(result.code, 2, "{result:?}");
 }

@@ -1,4 +1,4 @@
-//! Clusters that are not on this machine: first trust, tokens, TLS.
+//! Remote clusters: trust on first use, tokens, TLS.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use crate::program::{Did, feed, program};
+use crate::program::{CommandOutput, feed, program};
 use crate::server::{Reply, Shared, ok, page, problem};
 
 struct Remote {
@@ -67,13 +67,13 @@ async fn remote() -> Remote {
     Remote { shared, url, fingerprint }
 }
 
-async fn run(home: &Path, line: &str) -> Did {
+async fn run(home: &Path, line: &str) -> CommandOutput {
     let mut command = program(home);
     command.args(line.split_whitespace()).stdin(Stdio::null());
     command.output().await.unwrap().into()
 }
 
-async fn add(home: &Path, line: &str, token: &str) -> Did {
+async fn add(home: &Path, line: &str, token: &str) -> CommandOutput {
     let mut command = program(home);
     command.args(["context", "add"]).args(line.split_whitespace()).arg("--token-stdin");
     feed(command, token.as_bytes()).await
@@ -88,22 +88,22 @@ async fn a_context_is_added_by_its_fingerprint_and_used_with_its_token() {
     let (home, remote) = (home(), remote().await);
     let plain = remote.fingerprint.replace(':', "").to_lowercase();
     let line = format!("prod {} --fingerprint {plain} --project team", remote.url);
-    let did = add(home.path(), &line, "s3cret\n").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "context \"prod\" added\n"), "{did:?}");
+    let result = add(home.path(), &line, "s3cret\n").await;
+    assert_eq!((result.code, result.out.as_str()), (0, "context \"prod\" added\n"), "{result:?}");
     let file = home.path().join(".config/novacron/contexts.toml");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
 
-    let did = run(home.path(), "--context prod list -o json").await;
-    assert!(did.out.contains("/v1/projects/team/vms"), "{did:?}");
+    let result = run(home.path(), "--context prod list -o json").await;
+    assert!(result.out.contains("/v1/projects/team/vms"), "{result:?}");
     assert_eq!(run(home.path(), "context use prod").await.code, 0);
-    let did = run(home.path(), "list -o json --project other").await;
-    assert!(did.out.contains("/v1/projects/other/vms"), "{did:?}");
+    let result = run(home.path(), "list -o json --project other").await;
+    assert!(result.out.contains("/v1/projects/other/vms"), "{result:?}");
 
-    let did = run(home.path(), "context list -o json").await;
-    let shown: Value = serde_json::from_str(&did.out).unwrap();
+    let result = run(home.path(), "context list -o json").await;
+    let shown: Value = serde_json::from_str(&result.out).unwrap();
     assert_eq!(shown[1]["name"], "prod");
     assert_eq!(shown[1]["current"], true);
-    assert!(!did.out.contains("s3cret"));
+    assert!(!result.out.contains("s3cret"));
     assert_eq!(run(home.path(), "context remove prod").await.code, 0);
     assert!(!std::fs::read_to_string(&file).unwrap().contains("s3cret"));
     assert_eq!(run(home.path(), "--context prod list").await.code, 2);
@@ -113,9 +113,9 @@ async fn a_context_is_added_by_its_fingerprint_and_used_with_its_token() {
 async fn a_wrong_fingerprint_is_refused_before_the_token_is_sent() {
     let (home, remote) = (home(), remote().await);
     let line = format!("prod {} --fingerprint AA:BB", remote.url);
-    let did = add(home.path(), &line, "s3cret\n").await;
-    assert_eq!(did.code, 5, "{did:?}");
-    assert!(did.err.contains(&remote.fingerprint), "{}", did.err);
+    let result = add(home.path(), &line, "s3cret\n").await;
+    assert_eq!(result.code, 5, "{result:?}");
+    assert!(result.err.contains(&remote.fingerprint), "{}", result.err);
     assert_eq!(remote.shared.lines(), ["GET /ca.pem"]);
     assert!(!home.path().join(".config").exists());
 }
@@ -123,9 +123,9 @@ async fn a_wrong_fingerprint_is_refused_before_the_token_is_sent() {
 #[tokio::test]
 async fn without_a_terminal_the_fingerprint_must_be_given() {
     let (home, remote) = (home(), remote().await);
-    let did = add(home.path(), &format!("prod {}", remote.url), "s3cret\n").await;
-    assert_eq!(did.code, 2, "{did:?}");
-    assert!(did.err.contains(&remote.fingerprint) && did.err.contains("--fingerprint"));
+    let result = add(home.path(), &format!("prod {}", remote.url), "s3cret\n").await;
+    assert_eq!(result.code, 2, "{result:?}");
+    assert!(result.err.contains(&remote.fingerprint) && result.err.contains("--fingerprint"));
 }
 
 #[tokio::test]
@@ -133,8 +133,8 @@ async fn a_wrong_token_is_refused_and_a_missing_one_remarked_on() {
     let (home, remote) = (home(), remote().await);
     let line = format!("prod {} --fingerprint {}", remote.url, remote.fingerprint);
     assert_eq!(add(home.path(), &line, "guess\n").await.code, 5);
-    let did = run(home.path(), &format!("context add {line}")).await;
-    assert!(did.code == 0 && did.out.contains("without a token"), "{did:?}");
+    let result = run(home.path(), &format!("context add {line}")).await;
+    assert!(result.code == 0 && result.out.contains("without a token"), "{result:?}");
     assert_eq!(run(home.path(), "--context prod list").await.code, 5);
 }
 
@@ -146,21 +146,21 @@ async fn another_authority_is_not_trusted() {
     let file = home.path().join(".config/novacron/contexts.toml");
     let text = std::fs::read_to_string(&file).unwrap().replace(&first.url, &second.url);
     std::fs::write(&file, text).unwrap();
-    let did = run(home.path(), "--context prod list").await;
-    assert_eq!(did.code, 6, "{did:?}");
-    assert!(did.err.contains("cannot be trusted"), "{}", did.err);
+    let result = run(home.path(), "--context prod list").await;
+    assert_eq!(result.code, 6, "{result:?}");
+    assert!(result.err.contains("cannot be trusted"), "{}", result.err);
     assert!(second.shared.lines().is_empty());
 }
 
 #[tokio::test]
 async fn a_token_never_leaves_in_the_clear() {
     let home = home();
-    let did = add(home.path(), "prod http://192.0.2.1:7600", "s3cret\n").await;
-    assert_eq!(did.code, 2, "{did:?}");
-    assert!(did.err.contains("in the clear"), "{}", did.err);
+    let result = add(home.path(), "prod http://192.0.2.1:7600", "s3cret\n").await;
+    assert_eq!(result.code, 2, "{result:?}");
+    assert!(result.err.contains("in the clear"), "{}", result.err);
 }
 
-/// Knows ana's password, and gives sessions whose first access token is all but used up.
+/// Accepts ana's password and issues a session whose first access token has expired.
 async fn cluster() -> (Shared, String) {
     let tokens = |number: u64, expires: &str| {
         let tokens = json!({
@@ -203,11 +203,11 @@ async fn a_session_is_kept_renewed_and_ended() {
         feed(command, password.as_bytes()).await
     };
     assert_eq!(login("guess\n").await.code, 5);
-    let did = login("s3cret\n").await;
-    assert_eq!(did.out, "signed in as ana; context \"127.0.0.1\" is in use\n", "{did:?}");
+    let result = login("s3cret\n").await;
+    assert_eq!(result.out, "signed in as ana; context \"127.0.0.1\" is in use\n", "{result:?}");
     for _ in 0..2 {
-        let did = run(home.path(), "whoami").await;
-        assert!(did.code == 0 && did.out.contains("ana"), "{did:?}");
+        let result = run(home.path(), "whoami").await;
+        assert!(result.code == 0 && result.out.contains("ana"), "{result:?}");
     }
     let renewals = |lines: &[String]| lines.iter().filter(|line| line.ends_with("refresh")).count();
     assert_eq!(renewals(&shared.lines()), 1);

@@ -1,9 +1,8 @@
-//! The command line as a process, against a small server that speaks the API's contract: what the
-//! other end of the wire sees, and what the user sees of it.
+//! Runs the CLI as a process against a mock API server, and checks its requests and output.
 //!
 //! The program is the example `novacron-client`; `cargo test` and `cargo nextest` build it.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on ends")]
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod commands;
 mod contexts;

@@ -8,7 +8,7 @@ use tokio::process::Command;
 
 use crate::server::Server;
 
-/// The built program, with nothing of the tester's own surroundings.
+/// The built program, with an empty environment.
 pub fn program(home: &Path) -> Command {
     let own = std::env::current_exe().unwrap();
     let built: PathBuf = own.parent().unwrap().parent().unwrap().join("examples/novacron-client");
@@ -18,23 +18,23 @@ pub fn program(home: &Path) -> Command {
     command
 }
 
-/// The program, told where the server is.
-pub fn at(server: &Server) -> Command {
+/// The program, configured for the mock server.
+pub fn client_for(server: &Server) -> Command {
     let mut command = program(server.home());
     command.arg("--data-dir").arg(&server.data_dir);
     command
 }
 
-/// What a command did.
+/// The exit code and output of a command.
 #[derive(Debug)]
-pub struct Did {
+pub struct CommandOutput {
     pub code: i32,
     pub out: String,
     pub err: String,
     pub raw: Output,
 }
 
-impl From<Output> for Did {
+impl From<Output> for CommandOutput {
     fn from(raw: Output) -> Self {
         Self {
             code: raw.status.code().unwrap_or(-1),
@@ -45,14 +45,14 @@ impl From<Output> for Did {
     }
 }
 
-pub async fn run(server: &Server, line: &str) -> Did {
-    let mut command = at(server);
+pub async fn run(server: &Server, line: &str) -> CommandOutput {
+    let mut command = client_for(server);
     command.args(line.split_whitespace()).stdin(Stdio::null());
     command.output().await.unwrap().into()
 }
 
 /// Runs with `input` on a pipe that is closed after it.
-pub async fn feed(mut command: Command, input: &[u8]) -> Did {
+pub async fn feed(mut command: Command, input: &[u8]) -> CommandOutput {
     let piped = Stdio::piped;
     let mut child = command.stdin(piped()).stdout(piped()).stderr(piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();

@@ -23,7 +23,7 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 #[derive(Debug, Clone)]
-pub struct Seen {
+pub struct RecordedRequest {
     pub method: Method,
     /// With its query.
     pub path: String,
@@ -31,7 +31,7 @@ pub struct Seen {
     pub body: Bytes,
 }
 
-impl Seen {
+impl RecordedRequest {
     /// `GET /v1/…`
     pub fn line(&self) -> String {
         format!("{} {}", self.method, self.path)
@@ -43,16 +43,16 @@ impl Seen {
 }
 
 pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
-pub type Talk = Box<dyn FnOnce(Socket) -> BoxFuture<'static, ()> + Send>;
+pub type SocketHandler = Box<dyn FnOnce(Socket) -> BoxFuture<'static, ()> + Send>;
 
 pub enum Reply {
     Json(u16, Vec<(&'static str, String)>, Value),
     Bytes(Vec<u8>),
-    /// Bit by bit, until the sender is dropped.
+    /// A streamed body, until the sender is dropped.
     Stream(mpsc::UnboundedReceiver<Bytes>),
-    /// The same, but then the connection breaks.
+    /// A partial body, after which the connection breaks.
     Broken(Vec<u8>),
-    WebSocket(Talk),
+    WebSocket(SocketHandler),
     Empty,
 }
 
@@ -83,29 +83,29 @@ pub fn events(events: &[(&str, Value)]) -> Reply {
 }
 
 pub fn send(to: &mpsc::UnboundedSender<Bytes>, name: &str, data: &Value) {
-    // The client may have gone, as it should after what it waited for.
+    // The client may already have disconnected.
     let _ = to.send(Bytes::from(format!("event: {name}\ndata: {data}\n\n")));
 }
 
-type Handler = dyn Fn(&Seen) -> Reply + Send + Sync;
+type Handler = dyn Fn(&RecordedRequest) -> Reply + Send + Sync;
 
 #[derive(Clone)]
 pub struct Shared {
     handler: Arc<Handler>,
-    pub seen: Arc<Mutex<Vec<Seen>>>,
+    pub seen: Arc<Mutex<Vec<RecordedRequest>>>,
 }
 
 impl Shared {
-    pub fn new(handler: impl Fn(&Seen) -> Reply + Send + Sync + 'static) -> Self {
+    pub fn new(handler: impl Fn(&RecordedRequest) -> Reply + Send + Sync + 'static) -> Self {
         Self { handler: Arc::new(handler), seen: Arc::default() }
     }
 
     pub fn lines(&self) -> Vec<String> {
-        self.seen.lock().unwrap().iter().map(Seen::line).collect()
+        self.seen.lock().unwrap().iter().map(RecordedRequest::line).collect()
     }
 
     /// The only request of this kind.
-    pub fn only(&self, line: &str) -> Seen {
+    pub fn only(&self, line: &str) -> RecordedRequest {
         let seen = self.seen.lock().unwrap();
         let mut found = seen.iter().filter(|seen| seen.line().starts_with(line));
         let first = found.next().unwrap_or_else(|| panic!("no {line} in {seen:#?}"));
@@ -117,28 +117,28 @@ impl Shared {
     pub async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
         let service = service_fn(move |request| {
             let shared = self.clone();
-            async move { Ok::<_, Infallible>(shared.answer(request).await) }
+            async move { Ok::<_, Infallible>(shared.response(request).await) }
         });
         let connection = hyper::server::conn::http1::Builder::new()
             .serve_connection(TokioIo::new(stream), service)
             .with_upgrades();
-        // How a connection ends is the client's business.
+        // The client may close the connection at any time.
         let _ = connection.await;
     }
 
-    async fn answer(&self, mut request: Request<Incoming>) -> Response<Body> {
+    async fn response(&self, mut request: Request<Incoming>) -> Response<Body> {
         let upgrade = hyper::upgrade::on(&mut request);
         let (parts, body) = request.into_parts();
         let body =
             body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
         let path = parts.uri.to_string();
-        let seen = Seen { method: parts.method, path, headers: parts.headers, body };
+        let seen = RecordedRequest { method: parts.method, path, headers: parts.headers, body };
         self.seen.lock().unwrap().push(seen.clone());
         match (self.handler)(&seen) {
-            Reply::WebSocket(talk) => {
+            Reply::WebSocket(handler) => {
                 tokio::spawn(async move {
                     let io = TokioIo::new(upgrade.await.unwrap());
-                    talk(WebSocketStream::from_raw_socket(io, Role::Server, None).await).await;
+                    handler(WebSocketStream::from_raw_socket(io, Role::Server, None).await).await;
                 });
                 let key = seen.headers["sec-websocket-key"].as_bytes();
                 Response::builder()
@@ -196,13 +196,13 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn start(handler: impl Fn(&Seen) -> Reply + Send + Sync + 'static) -> Self {
+    pub fn start(handler: impl Fn(&RecordedRequest) -> Reply + Send + Sync + 'static) -> Self {
         Self::start_in(Path::new("data"), handler)
     }
 
     pub fn start_in(
         under: &Path,
-        handler: impl Fn(&Seen) -> Reply + Send + Sync + 'static,
+        handler: impl Fn(&RecordedRequest) -> Reply + Send + Sync + 'static,
     ) -> Self {
         let root = tempfile::tempdir().unwrap();
         let data_dir = root.path().join(under);
@@ -225,4 +225,12 @@ impl Server {
     pub fn home(&self) -> &Path {
         self.root.path()
     }
+}
+
+/// A valid UID for mock objects.
+pub const UID: &str = "01900000-0000-7000-8000-0000000000aa";
+
+/// The metadata fields that the model types require.
+pub fn meta(name: &str) -> Value {
+    json!({"name": name, "uid": UID, "generation": 2, "created": "2026-01-31T12:00:00Z"})
 }

@@ -16,7 +16,7 @@ use tokio::process::Child;
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::program::at;
+use crate::program::client_for;
 use crate::server::{Reply, Server};
 use crate::streams::signal;
 
@@ -53,7 +53,7 @@ impl Terminal {
         Stdio::from(self.user.try_clone().unwrap())
     }
 
-    /// Waits until this stands on the screen.
+    /// Waits until the text appears on the screen.
     fn await_text(&mut self, text: &str) {
         while !String::from_utf8_lossy(&self.seen).contains(text) {
             let more = self.screen.recv_timeout(DEADLINE);
@@ -67,7 +67,7 @@ impl Terminal {
     }
 }
 
-/// A client in a console, what the guest gets of it, and the terminal.
+/// Attaches to a console on a terminal. The receiver yields the guest's input.
 fn console() -> (Server, Terminal, Child, mpsc::UnboundedReceiver<Vec<u8>>) {
     let (sender, guest) = mpsc::unbounded_channel();
     let server = Server::start(move |_| {
@@ -83,14 +83,14 @@ fn console() -> (Server, Terminal, Child, mpsc::UnboundedReceiver<Vec<u8>>) {
         }))
     });
     let terminal = Terminal::open();
-    let mut command = at(&server);
+    let mut command = client_for(&server);
     command.args(["console", "web"]).stdin(terminal.stdio()).stdout(terminal.stdio());
     let child = command.stderr(terminal.stdio()).spawn().unwrap();
     (server, terminal, child, guest)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_key_reaches_the_guest_until_one_leaves() {
+async fn all_keys_reach_the_guest_until_detach() {
     let (_server, mut terminal, mut child, mut guest) = console();
     let before = terminal.modes();
     assert!(before.contains(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG));
@@ -110,7 +110,7 @@ async fn every_key_reaches_the_guest_until_one_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_signal_puts_the_terminal_right_before_it_ends_the_command() {
+async fn signal_restores_the_terminal() {
     for (sent, code) in [(Signal::TERM, 143), (Signal::HUP, 129), (Signal::INT, 130)] {
         let (_server, mut terminal, mut child, _guest) = console();
         let before = terminal.modes();
@@ -124,15 +124,15 @@ async fn a_signal_puts_the_terminal_right_before_it_ends_the_command() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_a_terminal_delete_asks_and_no_means_no() {
-    let server = Server::start(|_| crate::server::ok(serde_json::json!({})));
-    for (answer, code, requests) in [("n\n", 1, 1), ("\n", 1, 2), ("y\n", 0, 4)] {
+    let server = Server::start(|_| crate::server::ok(serde_json::json!({"goes": [], "stays": []})));
+    for (response, code, requests) in [("n\n", 1, 1), ("\n", 1, 2), ("y\n", 0, 4)] {
         let mut terminal = Terminal::open();
-        let mut command = at(&server);
+        let mut command = client_for(&server);
         command.args(["network", "delete", "lan"]).stdin(terminal.stdio());
         let mut child = command.stderr(terminal.stdio()).spawn().unwrap();
         terminal.await_text("Delete? [y/N]");
-        terminal.keys.write_all(answer.as_bytes()).unwrap();
-        assert_eq!(child.wait().await.unwrap().code(), Some(code), "{answer:?}");
-        assert_eq!(server.shared.lines().len(), requests, "{answer:?}");
+        terminal.keys.write_all(response.as_bytes()).unwrap();
+        assert_eq!(child.wait().await.unwrap().code(), Some(code), "{response:?}");
+        assert_eq!(server.shared.lines().len(), requests, "{response:?}");
     }
 }

@@ -1,15 +1,15 @@
-//! Reaching the API, reading lists, and failing to.
+//! API connections, lists and error responses.
 
 use std::path::Path;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::program::{at, program, run};
-use crate::server::{Server, ok, page, problem};
+use crate::program::{client_for, program, run};
+use crate::server::{Server, meta, ok, page, problem};
 
 fn vm(name: &str) -> Value {
-    json!({"meta": {"name": name, "project": "default", "uid": "u"}, "spec": {"cpus": 2,
+    json!({"meta": meta(name), "spec": {"cpus": 2,
         "from_the_future": {"a": [1, 2]}}, "status": {"state": "running"}})
 }
 
@@ -19,9 +19,9 @@ async fn a_list_is_all_pages_as_objects_unchanged() {
         path if path.contains("page_token=next") => page(&json!([vm("c")])),
         _ => ok(json!({"items": [vm("a"), vm("b")], "next_page_token": "next", "revision": 7})),
     });
-    let did = run(&server, "list -o json --label tier=front --sort -created").await;
-    assert_eq!(did.code, 0, "{did:?}");
-    let shown: Value = serde_json::from_str(&did.out).unwrap();
+    let result = run(&server, "list -o json --label tier=front --sort -created").await;
+    assert_eq!(result.code, 0, "{result:?}");
+    let shown: Value = serde_json::from_str(&result.out).unwrap();
     assert_eq!(shown, json!([vm("a"), vm("b"), vm("c")]));
     let first = "GET /v1/projects/default/vms?limit=1000&label=tier%3Dfront&sort=-created";
     assert_eq!(server.shared.lines(), [first.to_owned(), format!("{first}&page_token=next")]);
@@ -31,19 +31,23 @@ async fn a_list_is_all_pages_as_objects_unchanged() {
 #[tokio::test]
 async fn a_table_and_yaml_show_the_same_objects() {
     let server = Server::start(|_| page(&json!([vm("a")])));
-    let did = run(&server, "vm list").await;
-    assert!(did.out.starts_with("NAME  STATE"), "{}", did.out);
-    assert!(did.out.contains("\na     running"), "{}", did.out);
-    let did = run(&server, "list -o yaml --project team --limit 1").await;
-    assert!(did.out.starts_with("- meta:\n    name: a\n"), "{}", did.out);
+    let result = run(&server, "vm list").await;
+    assert!(result.out.starts_with("NAME  STATE"), "{}", result.out);
+    assert!(result.out.contains("\na     running"), "{}", result.out);
+    let result = run(&server, "list -o yaml --project team --limit 1").await;
+    assert!(
+        result.out.starts_with("- meta:\n") && result.out.contains("\n    name: a\n"),
+        "{}",
+        result.out
+    );
     assert!(server.shared.lines()[1].starts_with("GET /v1/projects/team/vms?limit=1"));
 }
 
 #[tokio::test]
-async fn an_empty_list_says_so_beside_stdout() {
+async fn empty_list_prints_a_note_on_stderr() {
     let server = Server::start(|_| page(&json!([])));
-    let did = run(&server, "volume list").await;
-    assert_eq!((did.code, did.out.as_str(), did.err.as_str()), (0, "", "no volumes\n"));
+    let result = run(&server, "volume list").await;
+    assert_eq!((result.code, result.out.as_str(), result.err.as_str()), (0, "", "no volumes\n"));
     assert_eq!(run(&server, "volume list -o json").await.out, "[]\n");
 }
 
@@ -53,8 +57,8 @@ async fn a_data_directory_may_have_any_length() {
     let server =
         Server::start_in(Path::new(&format!("{long}/{long}")), |_| page(&json!([vm("a")])));
     assert!(server.data_dir.as_os_str().len() > 200);
-    let did = run(&server, "list -o json").await;
-    assert_eq!(did.code, 0, "{}", did.err);
+    let result = run(&server, "list -o json").await;
+    assert_eq!(result.code, 0, "{}", result.err);
     let socket = server.data_dir.join("api.sock");
     let mut command = program(server.home());
     command.env("NOVACRON_SOCKET", socket).arg("list");
@@ -65,14 +69,14 @@ async fn a_data_directory_may_have_any_length() {
 }
 
 #[tokio::test]
-async fn without_a_daemon_one_is_told_how_to_start_it() {
+async fn missing_daemon_error_explains_how_to_start_it() {
     let home = tempfile::tempdir().unwrap();
     let mut command = program(home.path());
     let output = command.args(["--data-dir", "/nowhere", "list"]).output().await.unwrap();
     assert_eq!(output.status.code(), Some(6));
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(said.contains("no NovaCron at /nowhere"), "{said}");
-    assert!(said.contains("novacron server --data-dir /nowhere"), "{said}");
+    let expected = String::from_utf8(output.stderr).unwrap();
+    assert!(expected.contains("no NovaCron at /nowhere"), "{expected}");
+    assert!(expected.contains("novacron server --data-dir /nowhere"), "{expected}");
     for line in [["version"].as_slice(), &["completion", "bash"], &["completion", "zsh"]] {
         let mut command = program(home.path());
         let output = command.args(line).output().await.unwrap();
@@ -107,9 +111,9 @@ async fn an_error_says_title_field_and_hint_and_ends_with_its_code() {
     for (name, code) in expected {
         assert_eq!(run(&server, &format!("info {name}")).await.code, code, "{name}");
     }
-    let did = run(&server, "info gone -o json").await;
-    let said = "error: VM \"gone\" does not exist\n  field: spec.memory\n  hint: do this\n";
-    assert_eq!((did.out.as_str(), did.err.as_str()), ("", said));
+    let result = run(&server, "info gone -o json").await;
+    let expected = "error: VM \"gone\" does not exist\n  field: spec.memory\n  hint: do this\n";
+    assert_eq!((result.out.as_str(), result.err.as_str()), ("", expected));
 }
 
 #[tokio::test]
@@ -121,11 +125,33 @@ async fn a_name_never_becomes_another_path() {
 }
 
 #[tokio::test]
-async fn a_reader_that_leaves_early_is_no_failure() {
+async fn closed_stdout_is_not_a_failure() {
     let many: Vec<Value> = (0..5000).map(|n| vm(&format!("vm-{n}"))).collect();
     let server = Server::start(move |_| page(&json!(many)));
-    let mut command = at(&server);
+    let mut command = client_for(&server);
     let mut child = command.args(["list", "-o", "json"]).stdout(Stdio::piped()).spawn().unwrap();
     drop(child.stdout.take());
     assert_eq!(child.wait().await.unwrap().code(), Some(0));
+}
+
+#[tokio::test]
+async fn undecodable_object_does_not_break_a_list() {
+    let mut newer = vm("b");
+    newer["status"]["state"] = json!("hibernated");
+    let items = json!([vm("a"), newer]);
+    let served = items.clone();
+    let server = Server::start(move |_| page(&served));
+    let result = run(&server, "list").await;
+    assert_eq!(result.code, 0, "{result:?}");
+    assert!(
+        result.out.contains("\na     running") && result.out.contains("\nb     ?"),
+        "{result:?}"
+    );
+    assert!(
+        result.err.starts_with("warning: \"b\"") && result.err.contains("hibernated"),
+        "{result:?}"
+    );
+    let result = run(&server, "list -o json").await;
+    assert_eq!(serde_json::from_str::<Value>(&result.out).unwrap(), items);
+    assert_eq!(result.err, "");
 }

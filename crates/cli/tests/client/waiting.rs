@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::mpsc;
 
-use crate::program::{Did, at, run};
-use crate::server::{Reply, Seen, Server, events, ok, page, problem, send};
+use crate::program::{CommandOutput, client_for, run};
+use crate::server::{RecordedRequest, Reply, Server, UID, events, ok, page, problem, send};
 
 pub const ID: &str = "01900000-0000-7000-8000-000000000001";
 
@@ -22,14 +22,14 @@ pub fn task(state: &str, more: Value) -> Value {
         status["outcome"]["error"] = more;
     }
     json!({
-        "meta": {"name": ID, "project": "default", "uid": ID, "revision": 41,
+        "meta": {"name": ID, "project": "default", "uid": ID, "revision": 41, "generation": 1,
             "created": "2026-01-31T12:00:00Z"},
-        "spec": {"action": "start", "target": {"kind": "vm", "name": "web", "uid": "u"}},
+        "spec": {"action": "start", "target": {"kind": "vm", "name": "web", "uid": UID}},
         "status": status,
     })
 }
 
-fn told(task: &Value) -> (&'static str, Value) {
+fn object_event(task: &Value) -> (&'static str, Value) {
     ("object", json!({"kind": "task", "object": task}))
 }
 
@@ -47,12 +47,12 @@ fn ending(end: fn() -> Value) -> Server {
         ("GET", path) if path.ends_with(ID) => ok(task("running", Value::Null)),
         ("GET", path) if path.ends_with("/vms/web") => ok(web()),
         ("GET", path) if path.starts_with("/v1/watch?") => events(&[
-            told(&task("running", Value::Null)),
+            object_event(&task("running", Value::Null)),
             ("live", json!({"task": "another", "live": {"step": "not ours"}})),
             ("live", json!({"task": ID, "live": {"step": "booting", "done": 5, "total": 10}})),
-            told(&json!({"meta": {"name": "another"}, "status": {"state": "failed"}})),
+            object_event(&json!({"meta": {"name": "another"}, "status": {"state": "failed"}})),
             ("event", json!({"sequence": 1})),
-            told(&end()),
+            object_event(&end()),
         ]),
         _ => problem(404, "not_found", "no"),
     })
@@ -66,11 +66,11 @@ async fn launch_waits_until_the_vm_runs() {
     std::fs::write(server.home().join("user-data"), "#cloud-config\n").unwrap();
     let line =
         "launch debian web --cpus 2 --port 8080:80 --label tier=front --cloud-init user-data";
-    let did = run(&server, line).await;
-    assert_eq!((did.code, did.out.as_str()), (0, "VM \"web\" is running\n"), "{did:?}");
-    assert!(did.err.contains(".ssh/id.pub"), "{}", did.err);
-    assert!(did.err.contains("start VM \"web\": booting 50 %"), "{}", did.err);
-    assert!(!did.err.contains("not ours"), "{}", did.err);
+    let result = run(&server, line).await;
+    assert_eq!((result.code, result.out.as_str()), (0, "VM \"web\" is running\n"), "{result:?}");
+    assert!(result.err.contains(".ssh/id.pub"), "{}", result.err);
+    assert!(result.err.contains("start VM \"web\": booting 50 %"), "{}", result.err);
+    assert!(!result.err.contains("not ours"), "{}", result.err);
     let post = server.shared.only("POST");
     assert!(!post.headers["idempotency-key"].is_empty());
     let expected = json!({
@@ -85,25 +85,25 @@ async fn launch_waits_until_the_vm_runs() {
 }
 
 #[tokio::test]
-async fn as_json_the_object_is_printed_once_it_is_so() {
+async fn json_output_prints_the_object_after_the_task() {
     let server = ending(|| task("succeeded", Value::Null));
-    let did = run(&server, "start web -o json").await;
-    assert_eq!(serde_json::from_str::<Value>(&did.out).unwrap(), web());
+    let result = run(&server, "start web -o json").await;
+    assert_eq!(serde_json::from_str::<Value>(&result.out).unwrap(), web());
 }
 
 #[tokio::test]
 async fn without_waiting_the_tasks_id_is_printed() {
     let server = ending(|| panic!("nobody waits"));
-    let did = run(&server, "launch debian web --no-wait").await;
-    assert_eq!((did.code, did.out), (0, format!("{ID}\n")));
-    let did = run(&server, "stop web --force --timeout 5s --no-wait").await;
-    assert_eq!((did.code, did.out), (0, format!("{ID}\n")));
+    let result = run(&server, "launch debian web --no-wait").await;
+    assert_eq!((result.code, result.out), (0, format!("{ID}\n")));
+    let result = run(&server, "stop web --force --timeout 5s --no-wait").await;
+    assert_eq!((result.code, result.out), (0, format!("{ID}\n")));
     let stop = server.shared.only("POST /v1/projects/default/vms/web/stop");
     assert_eq!(stop.json(), json!({"force": true, "timeout": 5}));
 }
 
 #[tokio::test]
-async fn a_label_stands_for_all_that_have_it() {
+async fn label_selects_all_matching_objects() {
     let server = Server::start(|seen| match (seen.method.as_str(), seen.path.as_str()) {
         ("GET", path) if path.ends_with("vms?limit=1000&label=tier%3Dfront") => {
             page(&json!([{"meta": {"name": "a"}}, {"meta": {"name": "b"}}]))
@@ -111,39 +111,43 @@ async fn a_label_stands_for_all_that_have_it() {
         ("GET", _) => page(&json!([])),
         _ => Reply::Json(202, vec![], task("running", Value::Null)),
     });
-    let did = run(&server, "stop --label tier=front --no-wait").await;
-    assert_eq!((did.code, did.out), (0, format!("{ID}\n{ID}\n")));
+    let result = run(&server, "stop --label tier=front --no-wait").await;
+    assert_eq!((result.code, result.out), (0, format!("{ID}\n{ID}\n")));
     server.shared.only("POST /v1/projects/default/vms/a/stop");
     server.shared.only("POST /v1/projects/default/vms/b/stop");
-    let did = run(&server, "delete --label tier=back --yes").await;
-    assert_eq!(did.code, 3, "{did:?}");
-    assert!(did.err.contains("no VM has the label tier=back"), "{did:?}");
+    let result = run(&server, "delete --label tier=back --yes").await;
+    assert_eq!(result.code, 3, "{result:?}");
+    assert!(result.err.contains("no VM has the label tier=back"), "{result:?}");
     for neither_or_both in ["stop", "stop web --label tier=front"] {
         assert_eq!(run(&server, neither_or_both).await.code, 2);
     }
 }
 
 #[tokio::test]
-async fn a_failed_task_fails_the_command_in_its_words() {
+async fn failed_task_reports_its_error() {
     let server = ending(|| {
         let error = json!({"code": "exhausted", "message": "n1 has no memory left",
             "hint": "stop a VM"});
         task("failed", error)
     });
-    let did = run(&server, "start web").await;
-    assert_eq!((did.code, did.out.as_str()), (4, ""));
-    assert!(did.err.ends_with("error: n1 has no memory left\n  hint: stop a VM\n"), "{}", did.err);
+    let result = run(&server, "start web").await;
+    assert_eq!((result.code, result.out.as_str()), (4, ""));
+    assert!(
+        result.err.ends_with("error: n1 has no memory left\n  hint: stop a VM\n"),
+        "{}",
+        result.err
+    );
     let server = ending(|| task("cancelled", Value::Null));
-    let did = run(&server, &format!("task wait {ID}")).await;
-    assert_eq!(did.code, 1);
-    assert!(did.err.contains("cancelled"), "{}", did.err);
+    let result = run(&server, &format!("task wait {ID}")).await;
+    assert_eq!(result.code, 1);
+    assert!(result.err.contains("cancelled"), "{}", result.err);
 }
 
 /// A server whose task runs for as long as the returned sender lives.
 fn endless() -> (Server, Arc<Mutex<Vec<mpsc::UnboundedSender<Bytes>>>>) {
     let held = Arc::<Mutex<Vec<_>>>::default();
     let keep = held.clone();
-    let server = Server::start(move |seen: &Seen| match seen.path.as_str() {
+    let server = Server::start(move |seen: &RecordedRequest| match seen.path.as_str() {
         path if path.starts_with("/v1/watch") => {
             let (sender, receiver) = mpsc::unbounded_channel();
             let live = json!({"task": ID, "live": {"step": "booting"}});
@@ -157,17 +161,17 @@ fn endless() -> (Server, Arc<Mutex<Vec<mpsc::UnboundedSender<Bytes>>>>) {
 }
 
 #[tokio::test]
-async fn patience_ends_with_124_and_says_how_to_return() {
+async fn timeout_exits_with_124_and_a_resume_hint() {
     let (server, _held) = endless();
-    let did = run(&server, "start web --timeout 1s").await;
-    assert_eq!(did.code, 124, "{did:?}");
-    assert!(did.err.contains(&format!("novacron task wait {ID}")), "{}", did.err);
+    let result = run(&server, "start web --timeout 1s").await;
+    assert_eq!(result.code, 124, "{result:?}");
+    assert!(result.err.contains(&format!("novacron task wait {ID}")), "{}", result.err);
 }
 
 #[tokio::test]
 async fn ctrl_c_leaves_the_task_alone_and_says_how_to_return() {
     let (server, _held) = endless();
-    let mut command = at(&server);
+    let mut command = client_for(&server);
     command.args(["start", "web"]).stderr(Stdio::piped()).stdin(Stdio::null());
     let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
@@ -195,8 +199,8 @@ async fn a_daemon_that_restarts_does_not_end_the_waiting() {
         },
         _ => Reply::Json(202, vec![], task("running", Value::Null)),
     });
-    let did = run(&server, "start web").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "VM \"web\" started\n"), "{did:?}");
+    let result = run(&server, "start web").await;
+    assert_eq!((result.code, result.out.as_str()), (0, "VM \"web\" started\n"), "{result:?}");
 }
 
 #[tokio::test]
@@ -206,7 +210,7 @@ async fn several_vms_are_all_tried() {
         path if path.ends_with(ID) => ok(task("succeeded", Value::Null)),
         _ => Reply::Json(202, vec![], task("running", Value::Null)),
     });
-    let did: Did = run(&server, "pause gone web db").await;
-    assert_eq!((did.code, did.out.as_str()), (3, "VM \"web\" paused\nVM \"db\" paused\n"));
-    assert!(did.err.contains("VM \"gone\" does not exist"), "{}", did.err);
+    let result: CommandOutput = run(&server, "pause gone web db").await;
+    assert_eq!((result.code, result.out.as_str()), (3, "VM \"web\" paused\nVM \"db\" paused\n"));
+    assert!(result.err.contains("VM \"gone\" does not exist"), "{}", result.err);
 }

@@ -4,14 +4,17 @@
 use std::time::Duration;
 
 use clap::Args;
-use novacron_model::Seconds;
-use serde_json::{Value, json};
+use novacron_model::compute::vm::VmState;
+use novacron_model::request::System;
+use novacron_model::{Node, Object, Seconds, Vm};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::NOUN;
 use crate::args::{put, typed};
 use crate::client::ApiRequest;
 use crate::compute::vm;
+use crate::decode::{decode, object_name};
 use crate::failure::{Failure, Result, TIMEOUT};
 use crate::prompt;
 use crate::session::Session;
@@ -47,57 +50,66 @@ pub struct StopGuests {
 }
 
 pub async fn stop(session: &Session, args: StopGuests) -> Result<()> {
-    let name = named(session, args.name).await?;
+    let name = node_or_default(session, args.name).await?;
     let question = format!("Shut down all guests on node \"{name}\"?");
     prompt::confirm_on_terminal(&question, args.yes)?;
     let mut body = json!({"force": args.force});
     put(&mut body, "timeout", args.timeout.map(|timeout| timeout.0));
     let path = format!("{}/stop-guests", NOUN.path(&session.project, &name));
     let node = session.client.call(ApiRequest::post(path, &body)).await?.value;
-    let called = NOUN.display_name(&name);
+    let display_name = NOUN.display_name(&name);
     if args.no_wait {
-        return session.report(&format!("{called} is stopping its guests"), &node);
+        return session.report(&format!("{display_name} is stopping its guests"), &node);
     }
-    let hold = node.pointer("/status/hold/number").and_then(Value::as_u64).unwrap_or(0);
-    let patience = Duration::from_secs(args.timeout.unwrap_or(STOP_TIMEOUT).0) + GRACE;
-    until_down(session, &name, hold, patience).await?;
+    let hold = decode::<Object<Node>>(&node)?.status.hold.map_or(0, |hold| hold.number);
+    let time_limit = Duration::from_secs(args.timeout.unwrap_or(STOP_TIMEOUT).0) + GRACE;
+    wait_until_stopped(session, &name, hold, time_limit).await?;
     let again = format!("`novacron node start-guests {name}`");
-    let sentence =
-        format!("the guests of {called} are down; they start at its next boot or with {again}");
+    let sentence = format!(
+        "the guests of {display_name} are down; they start at its next boot or with {again}"
+    );
     session.report(&sentence, &node)
 }
 
 pub async fn start(session: &Session, name: Option<String>) -> Result<()> {
-    let name = named(session, name).await?;
+    let name = node_or_default(session, name).await?;
     let path = format!("{}/start-guests", NOUN.path(&session.project, &name));
     let node = session.client.call(ApiRequest::post(path, &json!({}))).await?.value;
     session.report(&format!("{} is starting its guests", NOUN.display_name(&name)), &node)
 }
 
-async fn named(session: &Session, name: Option<String>) -> Result<String> {
+async fn node_or_default(session: &Session, name: Option<String>) -> Result<String> {
     if let Some(name) = name {
         return Ok(name);
     }
-    Ok(text(&session.client.get("/v1/system").await?, "/node"))
+    Ok(decode::<System>(&session.client.get("/v1/system").await?)?.node)
 }
 
 /// Waits until every guest has stopped. No guest can start meanwhile, because a start commits only
 /// if the node has no hold.
-async fn until_down(session: &Session, node: &str, hold: u64, patience: Duration) -> Result<()> {
-    let deadline = Instant::now() + patience;
+async fn wait_until_stopped(
+    session: &Session,
+    node: &str,
+    hold: u64,
+    time_limit: Duration,
+) -> Result<()> {
+    let deadline = Instant::now() + time_limit;
     loop {
-        let up = guests(session, node).await?;
-        if up.is_empty() {
+        let active = active_vms(session, node).await?;
+        if active.is_empty() {
             return Ok(());
         }
-        let (deaf, going): (Vec<_>, Vec<_>) = up.iter().partition(|vm| gave_up(vm, hold));
-        if going.is_empty() && !deaf.is_empty() {
-            let message =
-                format!("did not shut down in time and are still running: {}", names(&deaf));
+        let (unresponsive, stopping): (Vec<_>, Vec<_>) =
+            active.iter().partition(|vm| ignored_shutdown(vm, hold));
+        if stopping.is_empty() && !unresponsive.is_empty() {
+            let message = format!(
+                "did not shut down in time and are still running: {}",
+                names(&unresponsive)
+            );
             return Err(Failure::new(TIMEOUT, message).hint("use --force to power them off"));
         }
         if Instant::now() > deadline {
-            let message = format!("timed out waiting for VMs to stop: {}", names(&going));
+            let message = format!("timed out waiting for VMs to stop: {}", names(&stopping));
             return Err(Failure::new(TIMEOUT, message).hint("see `novacron node show`"));
         }
         sleep(POLL_INTERVAL).await;
@@ -105,41 +117,49 @@ async fn until_down(session: &Session, node: &str, hold: u64, patience: Duration
 }
 
 /// The node's VMs that have a QEMU process or are about to start one.
-async fn guests(session: &Session, node: &str) -> Result<Vec<Value>> {
+async fn active_vms(session: &Session, node: &str) -> Result<Vec<Object<Vm>>> {
     let all = ListArgs::default();
     let projects = objects(session, &project::NOUN.collection(""), &all, |_| true).await?;
-    let mut up = Vec::new();
-    for project in projects {
-        let vms = vm::NOUN.collection(&text(&project, "/meta/name"));
-        let here = |vm: &Value| {
-            text(vm, "/status/placement/node") == node && is_up(vm) || is_served(vm, node)
-        };
-        up.extend(objects(session, &vms, &all, here).await?);
+    let mut active = Vec::new();
+    for project in projects.iter().filter_map(object_name) {
+        // A VM that does not decode is an error: it must not count as stopped.
+        for vm in objects(session, &vm::NOUN.collection(project), &all, |_| true).await? {
+            let vm: Object<Vm> = decode(&vm)?;
+            if runs_on(&vm, node) || serves_memory(&vm, node) {
+                active.push(vm);
+            }
+        }
     }
-    Ok(up)
+    Ok(active)
 }
 
-fn is_up(vm: &Value) -> bool {
-    let state = text(vm, "/status/runtime/state");
-    matches!(state.as_str(), "starting" | "running" | "paused" | "stopping")
+fn runs_on(vm: &Object<Vm>, node: &str) -> bool {
+    let placed_on = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
+    let state = vm.status.runtime.as_ref().map(|runtime| runtime.state);
+    placed_on.is_some_and(|name| name.as_str() == node)
+        && matches!(
+            state,
+            Some(VmState::Starting | VmState::Running | VmState::Paused | VmState::Stopping)
+        )
 }
 
 /// Whether the VM left `node` by post-copy migration and `node` still serves some of its memory.
-fn is_served(vm: &Value, node: &str) -> bool {
-    let migration = &vm["status"]["migration"];
-    migration["split"] == true && migration["from"] == node
+fn serves_memory(vm: &Object<Vm>, node: &str) -> bool {
+    vm.status
+        .migration
+        .as_ref()
+        .is_some_and(|migration| migration.split && migration.from.as_str() == node)
 }
 
 /// Whether the guest ignored the shutdown request and its node has stopped trying.
-fn gave_up(vm: &Value, hold: u64) -> bool {
-    let done = vm.pointer("/status/runtime/done/hold").and_then(Value::as_u64).unwrap_or(0);
-    let state = text(vm, "/status/runtime/state");
-    done >= hold
-        && vm["status"]["migration"].is_null()
-        && matches!(state.as_str(), "running" | "paused")
+fn ignored_shutdown(vm: &Object<Vm>, hold: u64) -> bool {
+    let Some(runtime) = &vm.status.runtime else { return false };
+    runtime.done.hold >= hold
+        && vm.status.migration.is_none()
+        && matches!(runtime.state, VmState::Running | VmState::Paused)
 }
 
-fn names(vms: &[&Value]) -> String {
-    let name = |vm: &&Value| format!("{}/{}", text(vm, "/meta/project"), text(vm, "/meta/name"));
-    vms.iter().map(name).collect::<Vec<_>>().join(", ")
+fn names(vms: &[&Object<Vm>]) -> String {
+    let names = vms.iter().map(|vm| format!("{}/{}", text(&vm.meta.project), vm.name()));
+    names.collect::<Vec<_>>().join(", ")
 }

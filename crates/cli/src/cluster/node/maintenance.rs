@@ -1,16 +1,18 @@
 //! `node drain` and `restore`: enter and leave maintenance mode.
 
 use clap::Args;
-use serde_json::{Value, json};
+use novacron_model::cluster::node::Maintenance;
+use novacron_model::compute::placement::Rehearsal;
+use serde_json::json;
 
 use super::NOUN;
 use crate::args::{WaitArgs, put};
 use crate::client::ApiRequest;
+use crate::decode::decode;
 use crate::failure::Result;
-use crate::output;
 use crate::session::Session;
-use crate::table::{NONE, text};
-use crate::task;
+use crate::table::NONE;
+use crate::{output, task};
 
 #[derive(Debug, Clone, Args)]
 pub struct DrainArgs {
@@ -42,46 +44,44 @@ pub struct RestoreArgs {
 pub async fn drain(session: &Session, args: &DrainArgs) -> Result<()> {
     let (name, path) = (&args.name, NOUN.path(&session.project, &args.name));
     if session.is_table() && !args.stop {
-        let rehearsal = session.client.get(&format!("{path}/what-if-drained")).await?;
-        drain_blockers(&rehearsal).into_iter().for_each(output::note);
+        let dry_run = session.client.get(&format!("{path}/what-if-drained")).await?;
+        drain_blockers(&decode(&dry_run)?).into_iter().for_each(output::note);
     }
     let mut body = json!({"stop": args.stop, "force": args.force});
     put(&mut body, "at_once", args.at_once);
-    let answer = session.client.call(ApiRequest::post(format!("{path}/drain"), &body)).await?;
+    let response = session.client.call(ApiRequest::post(format!("{path}/drain"), &body)).await?;
     let empty = format!("{} is drained", NOUN.display_name(name));
     let sentence = format!("{empty}; `novacron node restore {name}` brings its VMs back");
-    task::wait_and_report(session, answer, &args.wait, &sentence, None).await
+    task::wait_and_report(session, response, &args.wait, &sentence, None).await
 }
 
 pub async fn restore(session: &Session, args: &RestoreArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/restore";
-    let answer = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+    let response = session.client.call(ApiRequest::post(path, &json!({}))).await?;
     let sentence = format!("{} is in service and its VMs are back", NOUN.display_name(&args.name));
-    task::wait_and_report(session, answer, &args.wait, &sentence, None).await
+    task::wait_and_report(session, response, &args.wait, &sentence, None).await
 }
 
 /// Lists the VMs that will block the drain, followed by a hint.
-fn drain_blockers(rehearsal: &Value) -> Vec<String> {
-    let vms = rehearsal["vms"].as_array().into_iter().flatten();
-    let stuck = vms.filter(|each| text(each, "/reason") != NONE);
-    let say = |each: &Value| {
-        format!("VM \"{}\" cannot migrate: {}", text(each, "/vm/name"), text(each, "/reason"))
-    };
-    let mut said: Vec<String> = stuck.map(say).collect();
-    if !said.is_empty() {
-        said.push("use --stop to shut down these VMs".to_owned());
+fn drain_blockers(dry_run: &Rehearsal) -> Vec<String> {
+    let blockers = dry_run.vms.iter().filter_map(|entry| {
+        Some(format!("VM \"{}\" cannot migrate: {}", entry.vm.name, entry.reason.as_ref()?))
+    });
+    let mut lines: Vec<String> = blockers.collect();
+    if !lines.is_empty() {
+        lines.push("use --stop to shut down these VMs".to_owned());
     }
-    said
+    lines
 }
 
 /// Formats the node's maintenance state for `node show`.
-pub fn format_plan(node: &Value) -> String {
-    let wanted = &node["status"]["maintenance"];
-    let since = text(wanted, "/since");
-    match wanted["returning"].as_bool() {
+pub fn format_plan(maintenance: Option<&Maintenance>) -> String {
+    match maintenance {
         None => NONE.to_owned(),
-        Some(true) => format!("ended at {since}; its VMs are migrating back"),
-        Some(false) => format!("since {since}"),
+        Some(Maintenance { since, returning: true, .. }) => {
+            format!("ended at {since}; its VMs are migrating back")
+        }
+        Some(Maintenance { since, .. }) => format!("since {since}"),
     }
 }
 
@@ -90,13 +90,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_stays_is_said_before() {
-        let mut rehearsal = json!({"vms": [
-            {"vm": {"name": "db"}, "reason": "volume \"data\" is on node \"n1\""},
-            {"vm": {"name": "web"}, "node": "n2"}]});
+    fn drain_lists_vms_that_cannot_migrate() {
+        let vm = |name: &str, project: &str| {
+            let uid = uuid::Uuid::nil();
+            json!({"kind": "vm", "name": name, "project": project, "uid": uid})
+        };
+        let mut dry_run: Rehearsal = decode(&json!({"summary": "", "vms": [
+            {"vm": vm("db", "default"), "reason": "volume \"data\" is on node \"n1\""},
+            {"vm": vm("web", "default"), "node": "n2"}]}))
+        .unwrap();
         let stays = "VM \"db\" cannot migrate: volume \"data\" is on node \"n1\"";
-        assert_eq!(drain_blockers(&rehearsal), [stays, "use --stop to shut down these VMs"]);
-        rehearsal["vms"].as_array_mut().unwrap().remove(0);
-        assert_eq!(drain_blockers(&rehearsal), [""; 0]);
+        assert_eq!(drain_blockers(&dry_run), [stays, "use --stop to shut down these VMs"]);
+        dry_run.vms.remove(0);
+        assert_eq!(drain_blockers(&dry_run), [""; 0]);
     }
 }

@@ -1,15 +1,16 @@
 //! `clone`: creates a VM from another VM, with copies of its disks.
 
 use clap::Args;
-use serde_json::{Value, json};
+use novacron_model::task::TaskStatus;
+use serde_json::json;
 
 use super::NOUN;
 use crate::args::{WaitArgs, put};
 use crate::client::ApiRequest;
+use crate::decode::decode_field;
 use crate::failure::Result;
-use crate::output;
 use crate::session::Session;
-use crate::task;
+use crate::{output, task};
 
 #[derive(Debug, Clone, Args)]
 pub struct CloneArgs {
@@ -34,13 +35,21 @@ pub async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
     put(&mut body, "snapshot", args.snapshot.as_deref());
     put(&mut body, "run", args.start.then_some("running"));
     let path = NOUN.path(&session.project, &args.from) + "/clone";
-    let answer = session.client.call(ApiRequest::post(path, &body)).await?;
+    let response = session.client.call(ApiRequest::post(path, &body)).await?;
     if session.is_table() {
-        let lines = answer.value.pointer("/status/log").and_then(Value::as_array);
-        let texts = lines.into_iter().flatten().filter_map(|line| line["text"].as_str());
-        texts.for_each(output::note);
+        let status: TaskStatus = decode_field(&response.value, "status").unwrap_or_default();
+        for line in status.log {
+            output::note(line.text);
+        }
     }
     let done = if args.start { "is running" } else { "created" };
     let sentence = format!("{} {done}", NOUN.display_name(&args.name));
-    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, &args.name))).await
+    task::wait_and_report(
+        session,
+        response,
+        &args.wait,
+        &sentence,
+        Some(NOUN.path(&session.project, &args.name)),
+    )
+    .await
 }

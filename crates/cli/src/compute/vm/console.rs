@@ -24,7 +24,7 @@ use crate::session::Session;
 use crate::signals::Signals;
 
 /// Ctrl-]
-const LEAVE: u8 = 0x1d;
+const DETACH_KEY: u8 = 0x1d;
 
 #[derive(Debug, Clone, Args)]
 pub struct ConsoleArgs {
@@ -42,14 +42,14 @@ pub async fn console(session: &Session, args: &ConsoleArgs) -> Result<()> {
     let socket = session.client.websocket(&path).await?;
     let mut signals = Signals::watch()?;
     let raw = RawModeGuard::enter()?;
-    let leaves = if raw.is_some() { "; Ctrl-] detaches" } else { "" };
-    output::note(format!("serial console of {}{leaves}\r", NOUN.display_name(&args.name)));
+    let detach_hint = if raw.is_some() { "; Ctrl-] detaches" } else { "" };
+    output::note(format!("serial console of {}{detach_hint}\r", NOUN.display_name(&args.name)));
     let end = relay(socket, raw.is_some(), &mut signals).await;
     drop(raw);
     match end? {
-        End::Left => output::note(format!("\ndetached from {}", NOUN.display_name(&args.name))),
-        End::Closed(farewell) => {
-            output::note(format!("\n{}", farewell.conclude("the console")?));
+        End::Detached => output::note(format!("\ndetached from {}", NOUN.display_name(&args.name))),
+        End::Closed(close_reason) => {
+            output::note(format!("\n{}", close_reason.into_message("the console")?));
         }
         End::Signal(number) => return Err(Failure::signalled(number)),
     }
@@ -57,13 +57,13 @@ pub async fn console(session: &Session, args: &ConsoleArgs) -> Result<()> {
 }
 
 enum End {
-    Left,
+    Detached,
     /// The server closed the connection.
     Closed(CloseReason),
     Signal(u8),
 }
 
-async fn relay(mut socket: Socket, leave_on_key: bool, signals: &mut Signals) -> Result<End> {
+async fn relay(mut socket: Socket, detach_key: bool, signals: &mut Signals) -> Result<End> {
     let mut keys = keyboard();
     let mut typing = true;
     loop {
@@ -79,14 +79,14 @@ async fn relay(mut socket: Socket, leave_on_key: bool, signals: &mut Signals) ->
             typed = keys.recv(), if typing => match typed {
                 None => typing = false,
                 Some(bytes) => {
-                    let (send, leave) = until_leave(&bytes, leave_on_key);
+                    let (send, detach) = split_at_detach(&bytes, detach_key);
                     if !send.is_empty() {
                         socket.send(Message::binary(send.to_vec())).await.map_err(failure)?;
                     }
-                    if leave {
+                    if detach {
                         // A courtesy only: the connection closes when the process exits.
                         let _ = socket.close(None).await;
-                        return Ok(End::Left);
+                        return Ok(End::Detached);
                     }
                 }
             },
@@ -96,8 +96,8 @@ async fn relay(mut socket: Socket, leave_on_key: bool, signals: &mut Signals) ->
 }
 
 /// Splits input at the detach key. Returns the bytes for the guest and whether the user detached.
-fn until_leave(bytes: &[u8], leave_on_key: bool) -> (&[u8], bool) {
-    match bytes.iter().position(|byte| leave_on_key && *byte == LEAVE) {
+fn split_at_detach(bytes: &[u8], detach_key: bool) -> (&[u8], bool) {
+    match bytes.iter().position(|byte| detach_key && *byte == DETACH_KEY) {
         Some(end) => (&bytes[..end], true),
         None => (bytes, false),
     }
@@ -108,9 +108,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_typed_before_leaving_still_goes_to_the_guest() {
-        assert_eq!(until_leave(b"ls\r\x1drest", true), (b"ls\r".as_slice(), true));
-        assert_eq!(until_leave(b"ls\r", true), (b"ls\r".as_slice(), false));
-        assert_eq!(until_leave(b"\x1d\x00\xff", false), (b"\x1d\x00\xff".as_slice(), false));
+    fn input_before_the_detach_key_is_sent() {
+        assert_eq!(split_at_detach(b"ls\r\x1drest", true), (b"ls\r".as_slice(), true));
+        assert_eq!(split_at_detach(b"ls\r", true), (b"ls\r".as_slice(), false));
+        assert_eq!(split_at_detach(b"\x1d\x00\xff", false), (b"\x1d\x00\xff".as_slice(), false));
     }
 }

@@ -14,10 +14,8 @@ use super::{NOUN, ssh_keys};
 use crate::args::{LabelArgs, WaitArgs, draft, put, typed};
 use crate::failure::{Failure, Result};
 use crate::globals::home;
-use crate::output;
-use crate::prompt;
 use crate::session::Session;
-use crate::task;
+use crate::{output, prompt, task};
 
 #[derive(Debug, Clone, Args)]
 pub struct LaunchArgs {
@@ -119,7 +117,7 @@ pub enum Restart {
 }
 
 impl Restart {
-    pub fn wire(self) -> &'static str {
+    pub fn api_name(self) -> &'static str {
         match self {
             Self::OnFailure => "on_failure",
             Self::Always => "always",
@@ -131,7 +129,7 @@ impl Restart {
 pub async fn launch(session: &Session, args: &LaunchArgs) -> Result<()> {
     let mut spec = spec(Some(&args.image), &args.spec)?;
     spec["run"] = json!("running");
-    make(session, &args.name, &args.spec, spec, "is running").await?;
+    create_vm(session, &args.name, &args.spec, spec, "is running").await?;
     if session.is_table() && !args.spec.wait.no_wait {
         output::note(format!("`novacron console {}` opens its serial console", args.name));
     }
@@ -140,10 +138,10 @@ pub async fn launch(session: &Session, args: &LaunchArgs) -> Result<()> {
 
 pub async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     let spec = spec(args.image.as_deref(), &args.spec)?;
-    make(session, &args.name, &args.spec, spec, "created").await
+    create_vm(session, &args.name, &args.spec, spec, "created").await
 }
 
-async fn make(
+async fn create_vm(
     session: &Session,
     name: &str,
     args: &SpecArgs,
@@ -154,12 +152,19 @@ async fn make(
         let isos = hardware::images(session, &args.hardware.isos).await?;
         spec["cdroms"] = hardware::cdroms(None, &isos);
     }
-    let answer = session.create(&NOUN, &draft(name, &args.labels, &spec)).await?;
+    let response = session.create(&NOUN, &draft(name, &args.labels, &spec)).await?;
     if args.ha.may_move() && !args.ports.is_empty() {
         output::note("after a failover, forwarded ports listen on the new node's address");
     }
     let sentence = format!("{} {done}", NOUN.display_name(name));
-    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, name))).await
+    task::wait_and_report(
+        session,
+        response,
+        &args.wait,
+        &sentence,
+        Some(NOUN.path(&session.project, name)),
+    )
+    .await
 }
 
 /// Builds a spec with only the fields that were given; the server fills in the defaults.
@@ -168,7 +173,7 @@ fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
     put(&mut spec, "image", image);
     put(&mut spec, "cpus", args.cpus);
     put(&mut spec, "memory", args.memory.map(|memory| memory.0));
-    put(&mut spec, "restart", args.restart.map(Restart::wire));
+    put(&mut spec, "restart", args.restart.map(Restart::api_name));
     args.ha.put(&mut spec);
     args.hardware.put(&mut spec);
     args.placement.put(&mut spec, None);
@@ -250,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_sent_that_was_not_said() {
+    fn omitted_flags_are_not_sent() {
         let args = SpecArgs {
             guest: GuestArgs { no_ssh_key: true, ..GuestArgs::default() },
             ..SpecArgs::default()

@@ -13,6 +13,7 @@ use serde_json::json;
 use super::NOUN;
 use crate::args::typed;
 use crate::client::ApiRequest;
+use crate::decode::decode;
 use crate::failure::{Failure, Result};
 use crate::output;
 use crate::session::Session;
@@ -44,15 +45,13 @@ pub async fn exec(session: &Session, args: &ExecArgs) -> Result<()> {
         timeout: args.timeout,
     };
     let path = NOUN.path(&session.project, &args.name) + "/exec";
-    let answer = session.client.call(ApiRequest::post(path, &json!(request))).await?;
-    let result: ExecResult = serde_json::from_value(answer.value.clone()).map_err(|error| {
-        Failure::failed(format!("invalid exec response from the server: {error}"))
-    })?;
+    let response = session.client.call(ApiRequest::post(path, &json!(request))).await?;
+    let result: ExecResult = decode(&response.value)?;
     if session.is_table() {
         output::bytes(&decoded(&result.stdout)?)?;
         io::stderr().lock().write_all(&decoded(&result.stderr)?)?;
     } else {
-        output::value(session.format, &answer.value, String::new)?;
+        output::value(session.format, &response.value, String::new)?;
     }
     if result.truncated {
         output::note("the guest agent truncated the output");

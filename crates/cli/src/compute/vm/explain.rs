@@ -1,49 +1,42 @@
 //! `novacron explain`: the scheduler's reasons for a VM's placement, or for not placing it.
 
-use serde_json::Value;
+use novacron_model::compute::placement::{Explanation, NodeFit};
 
 use super::NOUN;
 use crate::failure::Result;
-use crate::output;
 use crate::session::Session;
-use crate::table::{NONE, one_line, text};
+use crate::table::{one_line, text};
 
 pub async fn explain(session: &Session, name: &str) -> Result<()> {
     let path = format!("{}/explain", NOUN.path(&session.project, name));
     let explanation = session.client.get(&path).await?;
-    output::value(session.format, &explanation, || format_explanation(&explanation))
+    session.print(&explanation, format_explanation)
 }
 
 /// Formats the summary, then each node with its score or with one line per reason for rejecting it.
-fn format_explanation(explanation: &Value) -> String {
-    let nodes = explanation["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let widest = nodes.iter().map(|node| text(node, "/node").len()).max().unwrap_or(0);
-    let mut lines = vec![text(explanation, "/summary"), String::new()];
+fn format_explanation(explanation: &Explanation) -> String {
+    let nodes = &explanation.nodes;
+    let widest = nodes.iter().map(|node| node.node.as_str().len()).max().unwrap_or(0);
+    let mut lines = vec![explanation.summary.clone(), String::new()];
     for node in nodes {
-        let score = text(node, "/score");
-        let facts = if score == NONE { reasons(node) } else { vec![points(node)] };
-        let head = format!("{:widest$}  {score:>5}", text(node, "/node"));
+        let facts = if node.score.is_none() { reasons(node) } else { vec![points(node)] };
+        let head = format!("{:widest$}  {:>5}", node.node.as_str(), text(&node.score));
         let blank = " ".repeat(head.len());
         let heads = std::iter::once(&head).chain(std::iter::repeat(&blank));
-        lines.extend(heads.zip(facts).map(|(head, fact)| format!("{head}  {fact}")));
+        lines.extend(heads.zip(facts).map(|(head, detail)| format!("{head}  {detail}")));
     }
     lines.join("\n")
 }
 
-fn reasons(node: &Value) -> Vec<String> {
-    let reasons = node["reasons"].as_array().into_iter().flatten();
-    reasons.map(|reason| one_line(reason.as_str().unwrap_or_default())).collect()
+fn reasons(node: &NodeFit) -> Vec<String> {
+    node.reasons.iter().map(|reason| one_line(reason)).collect()
 }
 
 /// Formats a node's scores, omitting zeros: `room 750 of 1000, balance 200 of 250`.
-fn points(node: &Value) -> String {
-    let scores = node["scores"].as_array().into_iter().flatten();
-    let given = scores.filter(|score| score["points"] != 0);
-    let said = given.map(|score| {
-        let [name, points, most] = ["/name", "/points", "/most"].map(|part| text(score, part));
-        format!("{name} {points} of {most}")
-    });
-    said.collect::<Vec<_>>().join(", ")
+fn points(node: &NodeFit) -> String {
+    let scores = node.scores.iter().filter(|score| score.points != 0);
+    let parts = scores.map(|score| format!("{} {} of {}", score.name, score.points, score.most));
+    parts.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -52,9 +45,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::decode::decode;
 
     #[test]
-    fn each_node_says_what_speaks_for_or_against_it() {
+    fn nodes_show_scores_or_rejection_reasons() {
         let explanation = json!({
             "summary": "it is on node \"n10\", which suits it best",
             "nodes": [
@@ -72,6 +66,6 @@ mod tests {
             n10    950  room 750 of 1000, balance 200 of 250
             n2       -  volume "data" is on node "n10"
                         it is not ready"#]]
-        .assert_eq(&format_explanation(&explanation));
+        .assert_eq(&format_explanation(&decode(&explanation).unwrap()));
     }
 }

@@ -1,10 +1,11 @@
 //! High availability (HA) flags: what happens to a VM when its node fails.
 
 use clap::{Args, ValueEnum};
+use novacron_model::{Object, Vm};
 use serde_json::Value;
 
 use crate::args::put;
-use crate::table::{NONE, text};
+use crate::table::text;
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct HaArgs {
@@ -26,8 +27,8 @@ enum Ha {
 impl HaArgs {
     /// Adds the given flags to `spec`.
     pub fn put(&self, spec: &mut Value) {
-        let wire = |ha| if ha == Ha::Stay { "none" } else { "restart" };
-        put(spec, "ha", self.ha.map(wire));
+        let api_name = |ha| if ha == Ha::Stay { "none" } else { "restart" };
+        put(spec, "ha", self.ha.map(api_name));
         put(spec, "restart_order", self.restart_order);
     }
 
@@ -36,9 +37,6 @@ impl HaArgs {
     }
 }
 
-pub fn order(vm: &Value) -> String {
-    match text(vm, "/spec/restart_order").as_str() {
-        "0" => NONE.to_owned(),
-        order => order.to_owned(),
-    }
+pub fn order(vm: &Object<Vm>) -> String {
+    text(&Some(vm.spec.restart_order).filter(|order| *order != 0))
 }

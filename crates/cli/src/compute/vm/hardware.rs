@@ -1,7 +1,7 @@
 //! Virtual hardware flags for `create`, `launch` and `set`, and the display of pending changes.
 
 use clap::{Args, ValueEnum};
-use novacron_model::compute::vm::Cpu;
+use novacron_model::{Object, Vm};
 use serde_json::{Value, json};
 
 use super::NOUN;
@@ -10,7 +10,7 @@ use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::Session;
 use crate::storage::image;
-use crate::table::{NONE, text};
+use crate::table::{lines, text};
 
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Machine")]
@@ -64,43 +64,37 @@ pub enum CpuModel {
 
 pub async fn revert(session: &Session, name: &str) -> Result<()> {
     let path = format!("{}/revert", NOUN.path(&session.project, name));
-    let answer = session.client.call(ApiRequest::post(path, &json!({}))).await?;
-    session
-        .report(&format!("pending changes of {} discarded", NOUN.display_name(name)), &answer.value)
+    let response = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+    session.report(
+        &format!("pending changes of {} discarded", NOUN.display_name(name)),
+        &response.value,
+    )
 }
 
 /// Formats the CPU model and, if known, the guest's features: `baseline: x86-64-v3 adx aes`.
-pub fn cpu(vm: &Value) -> String {
-    let model = text(vm, "/spec/cpu_model");
-    match vm.pointer("/status/runtime/hardware/cpu") {
-        Some(cpu) => format!("{model}: {}", features(cpu)),
+pub fn cpu(vm: &Object<Vm>) -> String {
+    let model = text(&vm.spec.cpu_model);
+    let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    match hardware.and_then(|hardware| hardware.cpu.as_ref()) {
+        Some(cpu) => format!("{model}: {cpu}"),
         None => model,
     }
 }
 
-/// `x86-64-v3 adx aes`
-pub fn features(cpu: &Value) -> String {
-    let cpu = serde_json::from_value::<Cpu>(cpu.clone());
-    cpu.map_or_else(|_| NONE.to_owned(), |cpu| cpu.to_string())
-}
-
 /// Formats the changes that wait for a restart, one per line; empty if there are none.
-pub fn pending(vm: &Value) -> String {
-    let pending = vm.pointer("/status/pending").and_then(Value::as_array);
-    let lines = pending.into_iter().flatten().map(|each| {
-        let why = each.pointer("/reason").and_then(Value::as_str);
-        let why = why.map(|reason| format!(" ({reason})")).unwrap_or_default();
-        format!("{} after restart{why}", text(each, "/text"))
-    });
-    lines.collect::<Vec<_>>().join("\n")
+pub fn format_pending(changes: &[Pending]) -> String {
+    lines(changes.iter().map(|change| match &change.reason {
+        Some(reason) => format!("{} after restart ({reason})", change.text),
+        None => format!("{} after restart", change.text),
+    }))
 }
 
 impl HardwareArgs {
     /// Adds the given flags to `spec`, except the ISOs, which may need importing first.
     pub fn put(&self, spec: &mut Value) {
-        put(spec, "preset", self.preset.as_ref().map(wire));
-        put(spec, "firmware", self.firmware.as_ref().map(wire));
-        put(spec, "cpu_model", self.cpu_model.as_ref().map(wire));
+        put(spec, "preset", self.preset.as_ref().map(api_name));
+        put(spec, "firmware", self.firmware.as_ref().map(api_name));
+        put(spec, "cpu_model", self.cpu_model.as_ref().map(api_name));
         put(spec, "tpm", self.tpm);
         put(spec, "boot", Some(self.boot.as_slice()).filter(|boot| !boot.is_empty()));
         put(spec, "protected", self.protected);
@@ -120,10 +114,11 @@ pub async fn images(session: &Session, isos: &[String]) -> Result<Vec<String>> {
 
 /// Inserts the ISOs into the existing CD-ROM drives, adding drives as needed. Drives without an ISO
 /// are left empty.
-pub fn cdroms(had: Option<&Value>, isos: &[String]) -> Value {
-    let had = had.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    let drives = (0..had.len().max(isos.len())).map(|n| {
-        let name = had.get(n).map_or_else(|| format!("cd{n}"), |drive| text(drive, "/name"));
+pub fn cdroms(current: Option<&Value>, isos: &[String]) -> Value {
+    let current = current.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+    let drives = (0..current.len().max(isos.len())).map(|n| {
+        let name =
+            current.get(n).map_or_else(|| json!(format!("cd{n}")), |drive| drive["name"].clone());
         let mut drive = json!({"name": name});
         put(&mut drive, "image", isos.get(n).map(String::as_str));
         drive
@@ -132,26 +127,29 @@ pub fn cdroms(had: Option<&Value>, isos: &[String]) -> Value {
 }
 
 /// The API's spelling of a flag value.
-pub fn wire(value: &impl ValueEnum) -> String {
+pub fn api_name(value: &impl ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().replace('-', "_")).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
+    use novacron_model::compute::vm::Pending;
+
     use super::*;
+    use crate::decode::decode;
 
     #[test]
     fn media_go_into_the_drives_that_are_there() {
-        let had = json!([{"name": "dvd", "image": "old"}, {"name": "cd1"}]);
+        let current = json!([{"name": "dvd", "image": "old"}, {"name": "cd1"}]);
         let isos = ["new".to_owned()];
         let expected = json!([{"name": "dvd", "image": "new"}, {"name": "cd1"}]);
-        assert_eq!(cdroms(Some(&had), &isos), expected);
+        assert_eq!(cdroms(Some(&current), &isos), expected);
         assert_eq!(cdroms(None, &isos), json!([{"name": "cd0", "image": "new"}]));
-        assert_eq!(cdroms(Some(&had), &[]), json!([{"name": "dvd"}, {"name": "cd1"}]));
+        assert_eq!(cdroms(Some(&current), &[]), json!([{"name": "dvd"}, {"name": "cd1"}]));
     }
 
     #[test]
-    fn flags_are_spelt_as_the_api_wants_them() {
+    fn hardware_flags_use_api_spelling() {
         let args = HardwareArgs {
             preset: Some(Preset::Windows),
             firmware: Some(Firmware::UefiSecure),
@@ -168,12 +166,12 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_a_line_each() {
-        let vm = json!({"status": {"pending": [
+    fn pending_changes_are_one_per_line() {
+        let changes = json!([
             {"field": "spec.cpus", "text": "CPUs 2 → 4"},
-            {"field": "spec.disks", "text": "disk \"data\" added", "reason": "no slot"}]}});
+            {"field": "spec.disks", "text": "disk \"data\" added", "reason": "no slot"}]);
         let lines = "CPUs 2 → 4 after restart\ndisk \"data\" added after restart (no slot)";
-        assert_eq!(pending(&vm), lines);
-        assert_eq!(pending(&json!({})), "");
+        assert_eq!(format_pending(&decode::<Vec<Pending>>(&changes).unwrap()), lines);
+        assert_eq!(format_pending(&[]), "");
     }
 }

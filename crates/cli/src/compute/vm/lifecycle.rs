@@ -8,16 +8,15 @@ use super::NOUN;
 use crate::args::{WaitArgs, put, typed};
 use crate::client::ApiRequest;
 use crate::failure::Result;
-use crate::prompt;
 use crate::session::Session;
-use crate::task;
 use crate::verbs::Selector;
 use crate::verbs::batch::BatchResult;
+use crate::{prompt, task};
 
 #[derive(Debug, Clone, Args)]
 pub struct Names {
     #[command(flatten)]
-    chosen: Selector,
+    selector: Selector,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -34,7 +33,7 @@ pub struct Reset {
 #[derive(Debug, Clone, Args)]
 pub struct Stop {
     #[command(flatten)]
-    chosen: Selector,
+    selector: Selector,
     /// Time allowed for the guest to shut down [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     timeout: Option<Seconds>,
@@ -50,7 +49,7 @@ pub struct Stop {
 }
 
 pub async fn plain(session: &Session, verb: &str, done: &str, args: &Names) -> Result<()> {
-    perform(session, verb, done, &args.chosen, &args.wait, &json!({})).await
+    perform(session, verb, done, &args.selector, &args.wait, &json!({})).await
 }
 
 /// Hard-resets VMs. The guest is not notified.
@@ -68,7 +67,7 @@ pub async fn stop(session: &Session, verb: &str, done: &str, args: &Stop) -> Res
     let mut body = json!({"force": args.force});
     put(&mut body, "timeout", args.timeout.map(|timeout| timeout.0));
     let wait = WaitArgs { no_wait: args.no_wait, timeout: None };
-    perform(session, verb, done, &args.chosen, &wait, &body).await
+    perform(session, verb, done, &args.selector, &wait, &body).await
 }
 
 /// Sends the request for every VM first, then waits for all the tasks.
@@ -76,24 +75,30 @@ async fn perform(
     session: &Session,
     verb: &str,
     done: &str,
-    chosen: &Selector,
+    selector: &Selector,
     wait: &WaitArgs,
     body: &Value,
 ) -> Result<()> {
-    let mut several = BatchResult::default();
-    let mut asked = Vec::new();
-    for name in chosen.names(session, &NOUN).await? {
+    let mut batch = BatchResult::default();
+    let mut started = Vec::new();
+    for name in selector.names(session, &NOUN).await? {
         let path = format!("{}/{verb}", NOUN.path(&session.project, &name));
-        let answer = session.client.call(ApiRequest::post(path, body)).await;
-        if let Some(answer) = several.take(answer)? {
-            asked.push((name, answer));
+        let response = session.client.call(ApiRequest::post(path, body)).await;
+        if let Some(response) = batch.take(response)? {
+            started.push((name, response));
         }
     }
-    for (name, answer) in asked {
+    for (name, response) in started {
         let sentence = format!("{} {done}", NOUN.display_name(&name));
-        let end =
-            task::wait_and_report(session, answer, wait, &sentence, Some((&NOUN, &name))).await;
-        several.take(end)?;
+        let end = task::wait_and_report(
+            session,
+            response,
+            wait,
+            &sentence,
+            Some(NOUN.path(&session.project, &name)),
+        )
+        .await;
+        batch.take(end)?;
     }
-    several.end()
+    batch.end()
 }

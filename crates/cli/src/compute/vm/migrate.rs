@@ -1,9 +1,10 @@
 //! `migrate`: live migration of a running VM, or offline migration of a stopped one.
 
 use clap::{Args, ValueEnum};
-use novacron_model::{Bytes, Error, Seconds};
+use novacron_model::task::Migrated;
+use novacron_model::{Bytes, Error, Object, Seconds, Task};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::NOUN;
 use crate::args::{WaitArgs, put, typed};
@@ -59,26 +60,34 @@ pub async fn migrate(session: &Session, args: &MigrateArgs) -> Result<()> {
     put(&mut body, "mode", args.mode.map(|mode| json!(mode)));
     put(&mut body, "bandwidth", args.bandwidth.map(|bandwidth| bandwidth.0));
     let path = NOUN.path(&session.project, &args.name) + "/migrate";
-    let answer = session.client.call(ApiRequest::post(path, &body)).await?;
-    let Some(id) = answer.task.clone().filter(|_| !args.wait.no_wait && session.is_table()) else {
-        return task::wait_and_report(session, answer, &args.wait, "", Some((&NOUN, &args.name)))
-            .await;
+    let response = session.client.call(ApiRequest::post(path, &body)).await?;
+    let Some(id) = response.task.clone().filter(|_| !args.wait.no_wait && session.is_table())
+    else {
+        return task::wait_and_report(
+            session,
+            response,
+            &args.wait,
+            "",
+            Some(NOUN.path(&session.project, &args.name)),
+        )
+        .await;
     };
     let done = task::done(session, &id, args.wait.timeout).await?;
-    session.report(&arrived(&args.name, &done), &done)
+    session.print(&done, |task: &Object<Task>| {
+        format_result(&args.name, task.status.migration.as_ref())
+    })
 }
 
 /// Formats the result, followed by the forecast if there is one:
 /// `VM "web" is on node "b"; 182 MiB in 2.1 s, downtime 41 ms`.
-fn arrived(name: &str, done: &Value) -> String {
-    let migrated = &done["status"]["migration"];
-    let to = migrated["to"].as_str().unwrap_or_default();
-    let how = if migrated["method"]["post_copy"] == true { " by post-copy" } else { "" };
-    let sentence = format!("{} is on node \"{to}\"{how}", NOUN.display_name(name));
-    let told = |which: &str| {
-        migrated.get(which).filter(|it| it.is_object()).map(task::format_migration_stats)
-    };
-    match (told("measured"), told("forecast")) {
+fn format_result(name: &str, migration: Option<&Migrated>) -> String {
+    let Some(migration) = migration else { return format!("{} migrated", NOUN.display_name(name)) };
+    let how =
+        if migration.method.is_some_and(|method| method.post_copy) { " by post-copy" } else { "" };
+    let sentence = format!("{} is on node \"{}\"{how}", NOUN.display_name(name), migration.to);
+    let [measured, forecast] = [migration.measured, migration.forecast]
+        .map(|stats| stats.map(task::format_migration_stats));
+    match (measured, forecast) {
         (Some(measured), Some(forecast)) => {
             format!("{sentence}; {measured} (expected: {forecast})")
         }
@@ -105,31 +114,37 @@ impl std::str::FromStr for Millis {
 
 #[cfg(test)]
 mod tests {
+    use novacron_model::compute::vm::Passage;
+
     use super::*;
+    use crate::decode::decode;
 
     #[test]
-    fn downtimes_are_read_as_people_write_them() {
+    fn downtime_parses_milliseconds_and_seconds() {
         let read = |text: &str| text.parse::<Millis>().map(|millis| millis.0).ok();
         assert_eq!([read("300ms"), read("2s"), read("soon")], [Some(300), Some(2000), None]);
     }
 
     #[test]
-    fn the_end_tells_what_it_took() {
-        let measured = json!({"total_ms": 2100, "downtime_ms": 41, "bytes": 190_840_832});
-        let task = json!({"status": {"migration": {"to": "b", "measured": &measured}}});
+    fn result_includes_the_migration_statistics() {
+        let stats = |total_ms, downtime_ms, mib| {
+            Some(Passage { total_ms, downtime_ms, bytes: Bytes::mib(mib), passes: 1 })
+        };
+        let result = |measured, forecast| {
+            let migration = decode(&json!({"from": "a", "to": "b"})).unwrap();
+            format_result("web", Some(&Migrated { forecast, measured, ..migration }))
+        };
+        let measured = stats(2100, 41, 182);
         assert_eq!(
-            arrived("web", &task),
+            result(measured, None),
             "VM \"web\" is on node \"b\"; 182 MiB in 2.1 s, downtime 41 ms"
         );
-        let forecast = json!({"total_ms": 2000, "downtime_ms": 30, "bytes": 188_743_680});
-        let both = json!({"status": {"migration":
-            {"to": "b", "measured": measured, "forecast": forecast}}});
         let expected = "(expected: 180 MiB in 2.0 s, downtime 30 ms)";
-        assert!(arrived("web", &both).ends_with(expected));
-        let stopped = json!({"status": {"migration": {"to": "b"}}});
-        assert_eq!(arrived("web", &stopped), "VM \"web\" is on node \"b\"");
-        let disks = json!({"total_ms": 900, "downtime_ms": 0, "bytes": 1 << 30});
-        let disks = json!({"status": {"migration": {"to": "b", "measured": disks}}});
-        assert_eq!(arrived("web", &disks), "VM \"web\" is on node \"b\"; 1 GiB in 0.9 s");
+        assert!(result(measured, stats(2000, 30, 180)).ends_with(expected));
+        assert_eq!(result(None, None), "VM \"web\" is on node \"b\"");
+        assert_eq!(
+            result(stats(900, 0, 1024), None),
+            "VM \"web\" is on node \"b\"; 1 GiB in 0.9 s"
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 
 /// Whether the peer socket belongs to the current user or root. An unknown owner is rejected.
-pub fn is_ours(peer: SocketAddr, own: SocketAddr) -> bool {
+pub fn is_own_user(peer: SocketAddr, own: SocketAddr) -> bool {
     let table = if peer.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" };
     let text = std::fs::read_to_string(table).unwrap_or_default();
     let us = rustix::process::geteuid().as_raw();
@@ -44,12 +44,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_tells_whose_a_connection_is() {
+    fn connection_owner_is_read_from_proc() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (_server, peer) = listener.accept().unwrap();
         let own = listener.local_addr().unwrap();
-        assert!(is_ours(peer, own));
+        assert!(is_own_user(peer, own));
         let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
         assert_eq!(owner(&table, peer, own), Some(rustix::process::geteuid().as_raw()));
         assert_eq!(owner(&table, peer, peer), None);

@@ -1,11 +1,13 @@
 //! VM placement flags for `create`, `launch` and `set`.
 
 use clap::{Args, ValueEnum};
+use novacron_model::{Object, Vm};
 use serde_json::{Map, Value, json};
 
-use super::hardware::wire;
+use super::hardware::api_name;
 use crate::args::put;
-use crate::table::{size, text};
+use crate::failure::Result;
+use crate::table::text;
 
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Placement")]
@@ -52,34 +54,39 @@ impl PlacementArgs {
     }
 
     /// Adds the given flags to `spec`, replacing the VM's previous node constraints (`had`).
-    pub fn put(&self, spec: &mut Value, had: Option<&Value>) {
+    pub fn put(&self, spec: &mut Value, current: Option<&Value>) {
         if !self.groups.is_empty() {
             spec["groups"] = json!(self.groups);
         }
-        put(spec, "numa", self.numa.as_ref().map(wire));
+        put(spec, "numa", self.numa.as_ref().map(api_name));
         put(spec, "pinned", self.pinned);
         if self.is_empty() {
             return;
         }
-        let had = had.and_then(|had| had["labels"].as_object()).into_iter().flatten();
+        let current =
+            current.and_then(|current| current["labels"].as_object()).into_iter().flatten();
         // In a merge patch, null removes a key.
         let mut labels: Map<String, Value> =
-            had.map(|(key, _)| (key.clone(), Value::Null)).collect();
+            current.map(|(key, _)| (key.clone(), Value::Null)).collect();
         labels.extend(self.node_labels.iter().map(|(key, value)| (key.clone(), json!(value))));
         spec["on"] = json!({"zone": self.zone, "labels": labels, "preferred": self.prefer});
     }
 }
 
 /// Formats the NUMA placement: `strict: cell 0 with 4 GiB and CPUs 2-5 pinned`.
-pub fn cells(vm: &Value) -> String {
-    let policy = text(vm, "/spec/numa");
-    let shares = vm.pointer("/status/placement/cells").and_then(Value::as_array);
-    let share = |share: &Value| {
-        let own = share["pinned"].as_str().filter(|cpus| !cpus.is_empty());
-        let own = own.map(|cpus| format!(" and CPUs {cpus} pinned")).unwrap_or_default();
-        format!("cell {} with {}{own}", text(share, "/cell"), size(share, "/memory"))
-    };
-    let shares: Vec<String> = shares.into_iter().flatten().map(share).collect();
+pub fn cells(vm: &Object<Vm>) -> String {
+    let policy = text(&vm.spec.numa);
+    let shares = vm.status.placement.iter().flat_map(|placement| &placement.cells);
+    let shares: Vec<String> = shares
+        .map(|share| {
+            let pinned = if share.pinned.is_empty() {
+                String::new()
+            } else {
+                format!(" and CPUs {} pinned", share.pinned)
+            };
+            format!("cell {} with {}{pinned}", share.cell, share.memory)
+        })
+        .collect();
     match shares.as_slice() {
         [] => policy,
         shares => format!("{policy}: {}", shares.join(", ")),
@@ -89,9 +96,10 @@ pub fn cells(vm: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decode::fixture;
 
     #[test]
-    fn what_a_vm_asks_of_its_node_is_spelt_as_the_api_wants_it() {
+    fn placement_flags_become_spec_fields() {
         let mut spec = json!({});
         PlacementArgs::default().put(&mut spec, None);
         assert_eq!(spec, json!({}));
@@ -116,10 +124,10 @@ mod tests {
         args.put(&mut patch, Some(&on));
         assert_eq!(patch["on"]["labels"], json!({"disk": null, "gpu": null}));
         let vm = json!({"spec": {"numa": "strict"}, "status": {"placement": {"cells": [
-            {"cell": 0, "memory": 4_u64 << 30, "pinned": "2-5"},
-            {"cell": 1, "memory": 1 << 30, "pinned": ""}]}}});
-        let told = "strict: cell 0 with 4 GiB and CPUs 2-5 pinned, cell 1 with 1 GiB";
-        assert_eq!(cells(&vm), told);
+            {"cell": 0, "cpus": 4, "cpu": 4000, "memory": 4_u64 << 30, "pinned": "2-5"},
+            {"cell": 1, "cpus": 0, "cpu": 0, "memory": 1 << 30, "pinned": ""}]}}});
+        let expected = "strict: cell 0 with 4 GiB and CPUs 2-5 pinned, cell 1 with 1 GiB";
+        assert_eq!(cells(&fixture(vm)), expected);
         assert!(label("disk").is_err() && label("=nvme").is_err());
     }
 }

@@ -38,13 +38,13 @@ pub async fn screen(session: &Session, args: &ScreenArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/screen";
     // Connect once now, so that an error reaches the user rather than a viewer.
     drop(session.client.websocket(&path).await?);
-    let called = NOUN.display_name(&args.name);
+    let display_name = NOUN.display_name(&args.name);
     let mut signals = Signals::watch()?;
     tokio::select! {
         end = async {
             match &args.socket {
-                Some(socket) => serve_socket(session, &path, socket, &called).await,
-                None => serve_port(session, &path, args.listen, &called).await,
+                Some(socket) => serve_socket(session, &path, socket, &display_name).await,
+                None => serve_port(session, &path, args.listen, &display_name).await,
             }
         } => end,
         number = signals.next() => match number {
@@ -54,7 +54,12 @@ pub async fn screen(session: &Session, args: &ScreenArgs) -> Result<()> {
     }
 }
 
-async fn serve_port(session: &Session, path: &str, listen: SocketAddr, called: &str) -> Result<()> {
+async fn serve_port(
+    session: &Session,
+    path: &str,
+    listen: SocketAddr,
+    display_name: &str,
+) -> Result<()> {
     if !listen.ip().is_loopback() {
         return Err(Failure::usage(format!(
             "{listen} is not a loopback address, and VNC has no password here"
@@ -64,13 +69,13 @@ async fn serve_port(session: &Session, path: &str, listen: SocketAddr, called: &
     let listener = TcpListener::bind(listen).await?;
     let address = listener.local_addr()?;
     announce(
-        called,
+        display_name,
         &address.to_string(),
         &format!("vncviewer {}::{}", address.ip(), address.port()),
     )?;
     loop {
         let (viewer, from) = listener.accept().await?;
-        if !peer::is_ours(from, address) {
+        if !peer::is_own_user(from, address) {
             output::note(format!("refused {from}: it belongs to another user"));
             continue;
         }
@@ -78,15 +83,20 @@ async fn serve_port(session: &Session, path: &str, listen: SocketAddr, called: &
     }
 }
 
-async fn serve_socket(session: &Session, path: &str, socket: &PathBuf, called: &str) -> Result<()> {
+async fn serve_socket(
+    session: &Session,
+    path: &str,
+    socket: &PathBuf,
+    display_name: &str,
+) -> Result<()> {
     let mask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
     let listener = UnixListener::bind(socket);
     rustix::process::umask(mask);
     let listener =
         listener.map_err(|error| Failure::failed(format!("{}: {error}", socket.display())))?;
-    let _gone = Removed(socket.clone());
+    let _guard = SocketFileGuard(socket.clone());
     let shown = socket.display().to_string();
-    announce(called, &shown, &format!("vncviewer {shown}"))?;
+    announce(display_name, &shown, &format!("vncviewer {shown}"))?;
     loop {
         let (viewer, _) = listener.accept().await?;
         serve(session, path, viewer).await;
@@ -94,17 +104,17 @@ async fn serve_socket(session: &Session, path: &str, socket: &PathBuf, called: &
 }
 
 /// Removes the socket file on drop.
-struct Removed(PathBuf);
+struct SocketFileGuard(PathBuf);
 
-impl Drop for Removed {
+impl Drop for SocketFileGuard {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-fn announce(called: &str, address: &str, command: &str) -> Result<()> {
+fn announce(display_name: &str, address: &str, command: &str) -> Result<()> {
     output::note(format!(
-        "serving the screen of {called} over VNC until Ctrl-C; for example:\n  {command}\n\
+        "serving the screen of {display_name} over VNC until Ctrl-C; for example:\n  {command}\n\
          `novacron web` shows it in a browser"
     ));
     output::line(address)
@@ -135,9 +145,9 @@ async fn relay(viewer: impl Stream, guest: Socket) {
             let written = match message {
                 Message::Binary(bytes) => viewer_out.write_all(&bytes).await,
                 Message::Close(frame) => {
-                    let words = CloseReason::of(frame).words;
-                    if !words.is_empty() {
-                        output::note(format!("the screen was closed{words}"));
+                    let suffix = CloseReason::of(frame).suffix;
+                    if !suffix.is_empty() {
+                        output::note(format!("the screen was closed{suffix}"));
                     }
                     return;
                 }

@@ -59,7 +59,7 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     let mut spec = json!({});
     put(&mut spec, "cpus", args.cpus);
     put(&mut spec, "memory", args.memory.map(|memory| memory.0));
-    put(&mut spec, "restart", args.restart.map(create::Restart::wire));
+    put(&mut spec, "restart", args.restart.map(create::Restart::api_name));
     args.ha.put(&mut spec);
     args.hardware.put(&mut spec);
     if args.no_group {
@@ -75,11 +75,12 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
         args.placement.put(&mut spec, None);
     } else {
         let isos = hardware::images(session, &args.hardware.isos).await?;
-        // A merge patch replaces lists as a whole, so start from the current ones.
+        // A merge patch replaces lists as a whole, so start from the current ones. They stay JSON
+        // to keep the fields that this version does not know.
         let vm = session.read(&NOUN, &args.name).await?;
-        args.placement.put(&mut spec, vm.pointer("/spec/on"));
+        args.placement.put(&mut spec, vm["spec"].get("on"));
         if media {
-            spec["cdroms"] = hardware::cdroms(vm.pointer("/spec/cdroms"), &isos);
+            spec["cdroms"] = hardware::cdroms(vm["spec"].get("cdroms"), &isos);
         }
         if ports || args.network.is_some() {
             let mut nic = json!({});
@@ -87,15 +88,15 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
             if ports {
                 nic["ports"] = create::ports(&args.ports)?;
             }
-            spec["nics"] = nics(vm.pointer("/spec/nics"), nic);
+            spec["nics"] = nics(vm["spec"].get("nics"), nic);
         }
     }
     set::set(session, &NOUN, &args.name, &args.labels, spec).await
 }
 
 /// Applies `settings` to the first NIC, creating it if the VM has none.
-fn nics(had: Option<&Value>, settings: Value) -> Value {
-    let mut nics = had.and_then(Value::as_array).cloned().unwrap_or_default();
+fn nics(current: Option<&Value>, settings: Value) -> Value {
+    let mut nics = current.and_then(Value::as_array).cloned().unwrap_or_default();
     if nics.is_empty() {
         nics.push(json!({}));
     }
@@ -111,11 +112,11 @@ mod tests {
 
     #[test]
     fn settings_are_those_of_the_first_nic() {
-        let had = json!([{"network": "lan", "ports": [1]}, {"network": "other"}]);
+        let current = json!([{"network": "lan", "ports": [1]}, {"network": "other"}]);
         let expected = json!([{"network": "lan", "ports": [2]}, {"network": "other"}]);
-        assert_eq!(nics(Some(&had), json!({"ports": [2]})), expected);
+        assert_eq!(nics(Some(&current), json!({"ports": [2]})), expected);
         let expected = json!([{"network": "dmz", "ports": [1]}, {"network": "other"}]);
-        assert_eq!(nics(Some(&had), json!({"network": "dmz"})), expected);
+        assert_eq!(nics(Some(&current), json!({"network": "dmz"})), expected);
         assert_eq!(nics(Some(&json!([])), json!({"ports": []})), json!([{"ports": []}]));
     }
 }

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::NOUN;
 use crate::args::{LabelArgs, WaitArgs, draft};
 use crate::client::path::query;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::session::Session;
 use crate::storage::image;
 use crate::{download, task};
@@ -57,18 +57,22 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     let image = args.image.as_deref().or(args.name.as_deref());
     let pool = args.pool.as_deref();
     let (image, machine) = image::import_vm_export(session, &args.source, image, pool).await?;
-    let name = args.name.as_deref().or_else(|| machine.pointer("/name").and_then(Value::as_str));
-    let name = name.ok_or_else(|| {
-        Failure::failed("the file contains no VM name").hint("add a name after the file")
-    })?;
+    let name = args.name.as_deref().unwrap_or(machine.name.as_str());
     let run = if args.start { "running" } else { "stopped" };
     let spec = json!({"image": image, "run": run});
     let draft = draft(name, &LabelArgs::default(), &spec);
-    let answer = session.create(&NOUN, &draft).await.map_err(|failure| {
+    let response = session.create(&NOUN, &draft).await.map_err(|failure| {
         failure
             .hint(format!("the image was kept; retry with `novacron vm create VM --image {image}`"))
     })?;
     let done = if args.start { "is running" } else { "created" };
     let sentence = format!("{} {done}", NOUN.display_name(name));
-    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, name))).await
+    task::wait_and_report(
+        session,
+        response,
+        &args.wait,
+        &sentence,
+        Some(NOUN.path(&session.project, name)),
+    )
+    .await
 }

@@ -1,37 +1,36 @@
 //! The image catalogue: `image catalogue`, and imports by name.
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::NOUN;
-use crate::args::{LabelArgs, draft, put};
+use crate::args::{LabelArgs, draft};
 use crate::client::ApiResponse;
+use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
-use crate::output;
-use crate::session::{Session, now};
-use crate::table;
+use crate::session::Session;
 use crate::table::{Column, text};
+use crate::verbs::list::Page;
 
 const PATH: &str = "/v1/catalogue";
 
-const COLUMNS: &[Column] = &[
-    Column::new("Name", |entry, _| text(entry, "/name")),
-    Column::new("OS", |entry, _| text(entry, "/os")),
-    Column::new("URL", |entry, _| text(entry, "/url")),
+/// A catalogue entry. The model's type rejects unknown fields, which a newer server may send.
+#[derive(Deserialize)]
+struct Entry {
+    name: String,
+    #[serde(default)]
+    os: String,
+    url: String,
+}
+
+const COLUMNS: &[Column<Entry>] = &[
+    Column::new("Name", |entry| text(&entry.name)),
+    Column::new("OS", |entry| text(&entry.os)),
+    Column::new("URL", |entry| text(&entry.url)),
 ];
 
 pub async fn list(session: &Session) -> Result<()> {
-    let entries = entries(session).await?;
-    let value = Value::Array(entries.clone());
-    output::value(session.format, &value, || table::list(COLUMNS, &entries, now()))
-}
-
-async fn entries(session: &Session) -> Result<Vec<Value>> {
-    let mut listed = session.client.get(PATH).await?;
-    Ok(listed
-        .get_mut("items")
-        .and_then(Value::as_array_mut)
-        .map(std::mem::take)
-        .unwrap_or_default())
+    session.print_list(COLUMNS, &Page::fetch(session, PATH).await?.items)
 }
 
 /// Creates an image from a catalogue entry. The caller supplies the rest of the spec.
@@ -42,14 +41,15 @@ pub async fn begin(
     mut spec: Value,
     labels: &LabelArgs,
 ) -> Result<ApiResponse> {
-    let entries = entries(session).await?;
-    let found = entries.iter().find(|found| text(found, "/name") == entry).ok_or_else(|| {
+    let page = Page::fetch(session, PATH).await?;
+    let mut entries = page.items.iter().filter_map(|item| decode::<Entry>(item).ok());
+    let found = entries.find(|found| found.name == entry).ok_or_else(|| {
         Failure::new(NOT_FOUND, format!("the catalogue has no \"{entry}\""))
             .hint("`novacron image catalogue` lists the available images")
     })?;
     spec["source"] = json!({"catalogue": entry});
     if spec.get("os").is_none() {
-        put(&mut spec, "os", found.get("os").and_then(Value::as_str));
+        spec["os"] = found.os.into();
     }
     session.create(&NOUN, &draft(image, labels, &spec)).await
 }

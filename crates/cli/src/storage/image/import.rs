@@ -6,15 +6,15 @@ use std::path::Path;
 
 use clap::Args;
 use novacron_model::storage::catalogue::{image_name, is_entry};
-use serde_json::{Value, json};
+use novacron_model::storage::image::ImageMachine;
+use serde_json::json;
 
 use super::{NOUN, catalogue, upload};
 use crate::args::{LabelArgs, WaitArgs, draft, put};
 use crate::client::ApiResponse;
 use crate::failure::{Failure, NOT_FOUND, Result};
-use crate::output;
 use crate::session::Session;
-use crate::task;
+use crate::{output, task};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ImportArgs {
@@ -41,9 +41,16 @@ pub struct ImportArgs {
 
 pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     let name = args.name.clone().map_or_else(|| name_from(&args.source), Ok)?;
-    let answer = begin(session, args, &name).await?;
+    let response = begin(session, args, &name).await?;
     let sentence = format!("{} is ready", NOUN.display_name(&name));
-    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, &name))).await
+    task::wait_and_report(
+        session,
+        response,
+        &args.wait,
+        &sentence,
+        Some(NOUN.path(&session.project, &name)),
+    )
+    .await
 }
 
 /// Imports a file or URL unless an image with the derived name exists, and returns that name.
@@ -53,8 +60,8 @@ pub async fn ensure_imported(session: &Session, source: &str) -> Result<String> 
         Ok(_) => output::note(format!("using the existing {}", NOUN.display_name(&name))),
         Err(failure) if failure.exit == NOT_FOUND => {
             let args = ImportArgs { source: source.to_owned(), ..ImportArgs::default() };
-            let answer = begin(session, &args, &name).await?;
-            task::finish(session, answer).await?;
+            let response = begin(session, &args, &name).await?;
+            task::finish(session, response).await?;
         }
         Err(failure) => return Err(failure),
     }
@@ -68,20 +75,20 @@ pub async fn import_vm_export(
     source: &str,
     name: Option<&str>,
     pool: Option<&str>,
-) -> Result<(String, Value)> {
+) -> Result<(String, ImageMachine)> {
     let name = name.map_or_else(|| name_from(source), |name| Ok(name.to_owned()))?;
     let pool = pool.map(str::to_owned);
     let args = ImportArgs { source: source.to_owned(), pool, ..ImportArgs::default() };
-    let answer = begin(session, &args, &name).await?;
-    task::finish(session, answer).await?;
-    let image = session.read(&NOUN, &name).await?;
-    let Some(machine) = image.pointer("/status/content/machine") else {
+    let response = begin(session, &args, &name).await?;
+    task::finish(session, response).await?;
+    let image = session.get(&NOUN, &name).await?;
+    let Some(machine) = image.status.content.and_then(|content| content.machine) else {
         let message =
             format!("{source} contains no VM; it was imported as {}", NOUN.display_name(&name));
         let hint = format!("`novacron launch {name} VM` creates a VM from it");
         return Err(Failure::failed(message).hint(hint));
     };
-    Ok((name, machine.clone()))
+    Ok((name, machine))
 }
 
 async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<ApiResponse> {
@@ -89,7 +96,7 @@ async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<ApiRe
     put(&mut spec, "sha256", args.sha256.as_ref().map(|hex| hex.trim().to_ascii_lowercase()));
     put(&mut spec, "os", args.os.as_deref());
     put(&mut spec, "pool", args.pool.as_deref());
-    if is_published(&args.source) {
+    if is_catalogue_entry(&args.source) {
         return catalogue::begin(session, &args.source, name, spec, &args.labels).await;
     }
     if is_url(&args.source) {
@@ -102,7 +109,7 @@ async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<ApiRe
 }
 
 /// Whether `source` names a catalogue entry. A local file with the same name takes precedence.
-fn is_published(source: &str) -> bool {
+fn is_catalogue_entry(source: &str) -> bool {
     is_entry(source) && !Path::new(source).exists()
 }
 
@@ -113,7 +120,7 @@ fn is_url(source: &str) -> bool {
 /// Derives an image name: `https://x/debian-12.qcow2?y` and `./Debian_12.qcow2` both give
 /// `debian-12`.
 fn name_from(source: &str) -> Result<String> {
-    if is_published(source) {
+    if is_catalogue_entry(source) {
         return Ok(image_name(source));
     }
     let plain =

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH};
 use http::{HeaderName, Method};
+use novacron_model::storage::image::{ImageStatus, Uploaded};
 use serde_json::Value;
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, ReadBuf};
@@ -16,6 +17,7 @@ use tokio::time::{Duration, Instant};
 
 use super::NOUN;
 use crate::client::{ApiRequest, ApiResponse, body};
+use crate::decode::{decode, decode_field};
 use crate::failure::{Failure, Result};
 use crate::output;
 use crate::session::Session;
@@ -44,15 +46,15 @@ pub async fn send(
 ) -> Result<ApiResponse> {
     let (_, length) = body::open(path).await?;
     let mut signals = Signals::watch()?;
-    let made = session.create(&NOUN, draft).await?;
-    let task = made.task.as_deref();
+    let created = session.create(&NOUN, draft).await?;
+    let task = created.task.as_deref();
     let upload = Upload { session, name, path, length, task };
     let sent = tokio::select! {
         sent = upload.run() => sent,
         number = signals.next() => Err(Failure::signalled(number)),
     };
     if sent.is_err() {
-        delete_partial_image(session, name, &made).await;
+        delete_partial_image(session, name, &created).await;
     }
     sent
 }
@@ -76,49 +78,50 @@ impl Upload<'_> {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY);
         }
-        let mut by_hand = self.session.client.is_local();
+        let mut pass_descriptor = self.session.client.is_local();
         let (mut offset, mut furthest) = (0, 0);
         pause = RETRY;
         // The retry deadline. It starts at the first interruption and resets on progress.
-        let mut patience = None;
+        let mut retry_deadline = None;
         loop {
-            let handed = by_hand && offset == 0;
+            let passed = pass_descriptor && offset == 0;
             let sent =
-                if handed { self.send_with_fd().await } else { self.send_from(offset).await };
+                if passed { self.send_with_fd().await } else { self.send_from(offset).await };
             let broken = match sent {
-                Ok(answer) if answer.task.is_some() => return Ok(answer),
+                Ok(response) if response.task.is_some() => return Ok(response),
                 // An older daemon treated the request as an empty chunk.
-                Ok(_) if handed => {
-                    by_hand = false;
+                Ok(_) if passed => {
+                    pass_descriptor = false;
                     continue;
                 }
                 Err(failure) if failure.field.as_deref() == Some("Upload-From") => {
-                    by_hand = false;
+                    pass_descriptor = false;
                     continue;
                 }
                 Ok(_) => Failure::failed("the upload is incomplete"),
-                Err(failure) if can_go_on(&failure) => failure,
+                Err(failure) if is_resumable(&failure) => failure,
                 Err(failure) => return Err(failure),
             };
             loop {
-                if Instant::now() > *patience.get_or_insert_with(|| Instant::now() + RETRY_TIMEOUT)
+                if Instant::now()
+                    > *retry_deadline.get_or_insert_with(|| Instant::now() + RETRY_TIMEOUT)
                 {
                     return Err(broken);
                 }
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(RETRY_MAX);
-                match self.arrived().await {
-                    Ok(here) => {
-                        offset = here;
+                match self.resume_offset().await {
+                    Ok(received) => {
+                        offset = received;
                         break;
                     }
-                    Err(failure) if can_go_on(&failure) => {}
+                    Err(failure) if is_resumable(&failure) => {}
                     Err(failure) => return Err(failure),
                 }
             }
             if offset > furthest {
                 (furthest, pause) = (offset, RETRY);
-                patience = None;
+                retry_deadline = None;
             }
         }
     }
@@ -133,7 +136,7 @@ impl Upload<'_> {
             .header(OFFSET, "0")
             .header(LENGTH, self.length.to_string());
         tokio::select! {
-            answer = self.session.client.send_with_fd(call, file.into()) => answer,
+            response = self.session.client.send_with_fd(call, file.into()) => response,
             never = task::show(self.session, self.task.unwrap_or_default()) => match never {},
         }
     }
@@ -163,9 +166,9 @@ impl Upload<'_> {
     }
 
     /// The offset at which to resume the upload.
-    async fn arrived(&self) -> Result<u64> {
+    async fn resume_offset(&self) -> Result<u64> {
         let uploaded = self.session.client.get(&self.path_of_content()).await?;
-        Ok(uploaded.pointer("/offset").and_then(Value::as_u64).unwrap_or(0))
+        Ok(decode::<Uploaded>(&uploaded)?.offset.0)
     }
 
     fn path_of_content(&self) -> String {
@@ -174,20 +177,20 @@ impl Upload<'_> {
 
     async fn has_node(&self) -> Result<bool> {
         let image = self.session.read(&NOUN, self.name).await?;
-        Ok(image.pointer("/status/location/node").is_some())
+        Ok(decode_field::<ImageStatus>(&image, "status")?.location.is_some())
     }
 }
 
 /// Whether the upload can resume: the node is temporarily unreachable or expects another offset.
-fn can_go_on(failure: &Failure) -> bool {
+fn is_resumable(failure: &Failure) -> bool {
     failure.is_unreachable() || failure.field.as_deref() == Some("Upload-Offset")
 }
 
 /// Deletes the image that this upload created. `If-Match` protects another image that has since
 /// taken its name.
-async fn delete_partial_image(session: &Session, name: &str, made: &ApiResponse) {
+async fn delete_partial_image(session: &Session, name: &str, created: &ApiResponse) {
     let mut call = ApiRequest::delete(NOUN.path(&session.project, name) + "?force=true");
-    if let Some(etag) = &made.etag {
+    if let Some(etag) = &created.etag {
         call = call.header(IF_MATCH, etag.clone());
     }
     if session.client.call(call).await.is_err() {

@@ -1,7 +1,8 @@
 //! `novacron snapshot schedule`: a VM's automatic snapshots and their retention.
 
 use clap::Args;
-use novacron_model::compute::vm::schedule::{Cadence, TimeOfDay};
+use novacron_model::compute::vm::schedule::{Cadence, ScheduledRun, TimeOfDay};
+use novacron_model::{Object, Vm};
 use serde_json::{Value, json};
 
 use crate::args::{put, typed};
@@ -9,7 +10,7 @@ use crate::client::ApiRequest;
 use crate::compute::vm;
 use crate::failure::Result;
 use crate::session::Session;
-use crate::table::text;
+use crate::table::lines;
 
 #[derive(Debug, Clone, Args)]
 pub struct ScheduleArgs {
@@ -37,7 +38,7 @@ pub struct ScheduleArgs {
 
 impl ScheduleArgs {
     /// The schedule in the API's format, or `None` if no option was given.
-    fn wanted(&self) -> Option<Value> {
+    fn requested(&self) -> Option<Value> {
         let mut schedule = json!({});
         put(&mut schedule, "hourly", self.hourly);
         put(&mut schedule, "daily", self.daily);
@@ -52,40 +53,40 @@ impl ScheduleArgs {
 pub async fn run(session: &Session, args: &ScheduleArgs) -> Result<()> {
     let name = vm::NOUN.display_name(&args.vm);
     let path = vm::NOUN.path(&session.project, &args.vm);
-    let schedule = match (args.none, args.wanted()) {
+    let schedule = match (args.none, args.requested()) {
         (true, _) => Value::Null,
         (false, Some(schedule)) => schedule,
         (false, None) => {
-            let answer = session.client.call(ApiRequest::get(&path)).await?;
-            return session.report(&format_schedule(&name, &answer.value), &answer.value);
+            let response = session.client.call(ApiRequest::get(&path)).await?;
+            return session.print(&response.value, |vm| format_schedule(&name, vm));
         }
     };
     // Set omitted cadences to null, because a merge patch would otherwise keep them.
-    let mut whole = schedule;
-    if let Some(fields) = whole.as_object_mut().filter(|fields| !fields.keys().eq(["at"])) {
+    let mut patch = schedule;
+    if let Some(fields) = patch.as_object_mut().filter(|fields| !fields.keys().eq(["at"])) {
         for cadence in Cadence::ALL {
             fields.entry(cadence.as_str()).or_insert(Value::Null);
         }
     }
-    let answer =
-        session.client.call(ApiRequest::patch(&path, &json!({"spec": {"snapshots": whole}})));
-    let answer = answer.await?;
-    session.report(&format_schedule(&name, &answer.value), &answer.value)
+    let response =
+        session.client.call(ApiRequest::patch(&path, &json!({"spec": {"snapshots": patch}})));
+    let response = response.await?;
+    session.print(&response.value, |vm| format_schedule(&name, vm))
 }
 
-fn format_schedule(name: &str, vm: &Value) -> String {
-    match wanted(vm) {
+fn format_schedule(name: &str, vm: &Object<Vm>) -> String {
+    match summary(vm) {
         None => format!("{name} has no snapshot schedule"),
-        Some(wanted) => format!("{name} keeps {wanted}"),
+        Some(summary) => format!("{name} keeps {summary}"),
     }
 }
 
 /// `7 daily and 4 weekly snapshots, taken at 02:00 UTC`.
-fn wanted(vm: &Value) -> Option<String> {
-    let schedule = vm.pointer("/spec/snapshots").filter(|schedule| schedule.is_object())?;
+fn summary(vm: &Object<Vm>) -> Option<String> {
+    let schedule = vm.spec.snapshots?;
     let kept = Cadence::ALL.into_iter().filter_map(|cadence| {
-        let keep = schedule[cadence.as_str()].as_u64().filter(|keep| *keep > 0)?;
-        Some(format!("{keep} {cadence}"))
+        let keep = schedule.keep(cadence);
+        (keep > 0).then(|| format!("{keep} {cadence}"))
     });
     let kept: Vec<String> = kept.collect();
     let list = match kept.split_last() {
@@ -93,7 +94,7 @@ fn wanted(vm: &Value) -> Option<String> {
         Some((last, rest)) => format!("{} and {last}", rest.join(", ")),
         None => "no".to_owned(),
     };
-    let at = text(schedule, "/at");
+    let at = schedule.at.to_string();
     let when = match (at.split_once(':'), kept.as_slice()) {
         (Some((_, minute)), [one]) if one.ends_with("hourly") => {
             format!("minute {minute} of every hour")
@@ -104,23 +105,22 @@ fn wanted(vm: &Value) -> Option<String> {
 }
 
 /// Formats the schedule for `vm show`: a summary, then one line per cadence.
-pub fn facts(vm: &Value) -> String {
-    let Some(wanted) = wanted(vm) else { return String::new() };
-    let runs = vm.pointer("/status/schedule/runs").and_then(Value::as_array);
-    let lines = runs.into_iter().flatten().map(run_line);
-    std::iter::once(wanted).chain(lines).collect::<Vec<_>>().join("\n")
+pub fn facts(vm: &Object<Vm>) -> String {
+    let Some(summary) = summary(vm) else { return String::new() };
+    let runs = vm.status.schedule.iter().flat_map(|schedule| &schedule.runs);
+    lines(std::iter::once(summary).chain(runs.map(run_line)))
 }
 
-fn run_line(run: &Value) -> String {
-    let last = text(run, "/last");
-    let last = last.split_once('.').map_or("none yet", |(_, name)| name);
-    let mut parts =
-        vec![format!("{}: last {last}, next {}", text(run, "/cadence"), text(run, "/next"))];
-    if run.get("error").is_some() {
-        parts.push(format!("failed: {}", text(run, "/error/message")));
-        if run.get("retry_at").is_some() {
-            parts.push(format!("retry at {}", text(run, "/retry_at")));
-        }
+fn run_line(run: &ScheduledRun) -> String {
+    let last = run
+        .last
+        .as_deref()
+        .and_then(|last| last.split_once('.'))
+        .map_or("none yet", |(_, name)| name);
+    let mut parts = vec![format!("{}: last {last}, next {}", run.cadence, run.next)];
+    if let Some(error) = &run.error {
+        parts.push(format!("failed: {}", error.message));
+        parts.extend(run.retry_at.map(|time| format!("retry at {time}")));
     }
     parts.join("; ")
 }
@@ -128,24 +128,31 @@ fn run_line(run: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decode::fixture;
 
     #[test]
-    fn a_schedule_is_told_in_lines() {
+    fn schedule_shows_one_line_per_cadence() {
         let vm = json!({
             "spec": {"snapshots": {"hourly": 0, "daily": 7, "weekly": 4, "monthly": 0, "at": "02:00"}},
             "status": {"schedule": {"runs": [
-                {"cadence": "daily", "last": "web.auto-daily-20261123", "next": "2026-11-24T02:00:00Z"},
-                {"cadence": "weekly", "next": "2026-11-30T02:00:00Z",
-                 "error": {"message": "no room"}, "retry_at": "2026-11-23T02:05:00Z"},
+                {"cadence": "daily", "due": "2026-11-23T02:00:00Z",
+                 "last": "web.auto-daily-20261123", "next": "2026-11-24T02:00:00Z"},
+                {"cadence": "weekly", "due": "2026-11-23T02:00:00Z",
+                 "next": "2026-11-30T02:00:00Z",
+                 "error": {"code": "storage_full", "message": "no room"},
+                 "retry_at": "2026-11-23T02:05:00Z"},
             ]}},
         });
         let expected = "7 daily and 4 weekly snapshots, taken at 02:00 UTC\n\
             daily: last auto-daily-20261123, next 2026-11-24T02:00:00Z\n\
             weekly: last none yet, next 2026-11-30T02:00:00Z; failed: no room; \
             retry at 2026-11-23T02:05:00Z";
-        assert_eq!(facts(&vm), expected);
-        assert_eq!(facts(&json!({"spec": {}})), "");
+        assert_eq!(facts(&fixture(vm)), expected);
+        assert_eq!(facts(&fixture(json!({"spec": {}}))), "");
         let hourly = json!({"spec": {"snapshots": {"hourly": 24, "at": "02:30"}}});
-        assert_eq!(facts(&hourly), "24 hourly snapshots, taken at minute 30 of every hour");
+        assert_eq!(
+            facts(&fixture(hourly)),
+            "24 hourly snapshots, taken at minute 30 of every hour"
+        );
     }
 }

@@ -1,0 +1,313 @@
+//! The columns of `vm list` and `vm show`.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use novacron_model::compute::vm::{Exit, Firmware, GuestAgent, PortForward, Protocol};
+use novacron_model::{Object, Vm};
+
+use super::{ha, hardware, placement};
+use crate::resource_kind::ResourceKind;
+use crate::table::{Column, NONE, lines, size, text};
+
+pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("State", |vm| text(&vm.status.state)),
+    Column::detail("Reason", |vm| text(&vm.status.reason)),
+    Column::number("CPUs", |vm| text(&vm.spec.cpus)),
+    Column::number("Memory", |vm| size(vm.spec.memory)),
+    Column::list_only("Address", endpoint),
+    Column::detail("Address", addresses),
+    Column::new("Ports", ports),
+    Column::new("Image", |vm| text(&vm.spec.image)),
+    Column::new("Node", |vm| text(&vm.status.placement.as_ref().map(|placement| &placement.node))),
+    Column::AGE,
+    Column::detail("Migrating to", |vm| {
+        text(&vm.status.migration.as_ref().map(|migration| &migration.to))
+    }),
+    Column::detail("Pending", |vm| hardware::format_pending(&vm.status.pending)),
+    Column::detail("Disks", disks),
+    Column::detail("NICs", nics),
+    Column::detail("CD-ROM", cdroms),
+    Column::detail("Preset", |vm| text(&vm.spec.preset)),
+    Column::detail("Firmware", firmware),
+    Column::detail("CPU model", hardware::cpu),
+    Column::detail("TPM", tpm),
+    Column::detail("Boot order", |vm| text(&vm.spec.boot)),
+    Column::detail("Groups", |vm| text(&vm.spec.groups)),
+    Column::detail("Node selector", node_selector),
+    Column::detail("NUMA", placement::cells),
+    Column::detail("Protected", |vm| text(&vm.spec.protected)),
+    Column::detail("Snapshots", crate::storage::snapshot::facts),
+    Column::detail("Notes", |vm| text(&vm.spec.notes)),
+    Column::detail("Restart", |vm| text(&vm.spec.restart)),
+    Column::detail("Restarts", restarts),
+    Column::detail("HA", |vm| text(&vm.spec.ha)),
+    Column::detail("Restart order", ha::order),
+    Column::detail("Exit cause", |vm| text(&exit(vm).map(|exit| &exit.cause))),
+    Column::detail("Exit detail", |vm| text(&exit(vm).map(|exit| &exit.detail))),
+    Column::detail("Guest OS", |vm| text(&agent(vm).map(|agent| &agent.os))),
+    Column::detail("Hostname", |vm| text(&agent(vm).map(|agent| &agent.hostname))),
+    Column::detail("PID", |vm| text(&vm.status.runtime.as_ref().map(|runtime| &runtime.pid))),
+    Column::LABELS,
+    Column::OWNER,
+    Column::UID,
+]);
+
+/// Where the VM is reachable from outside: its first address on a bridge or else its first
+/// forwarded port, followed by the number of further endpoints.
+fn endpoint(vm: &Object<Vm>) -> String {
+    let forwarded = port_forwards(vm).map(|port| {
+        format!("{}{}", SocketAddr::new(port.address, port.host), protocol_suffix(port))
+    });
+    let mut endpoints = bridged_addresses(vm).into_iter().chain(forwarded);
+    match (endpoints.next(), endpoints.count()) {
+        (Some(first), 0) => first,
+        (Some(first), more) => format!("{first} +{more}"),
+        (None, _) if is_address_unknown(vm) => UNKNOWN_ADDRESS.to_owned(),
+        (None, _) => NONE.to_owned(),
+    }
+}
+
+const UNKNOWN_ADDRESS: &str = "unknown (no guest agent)";
+
+/// Without a guest agent, the DHCP address of a bridged guest is unknown.
+fn is_address_unknown(vm: &Object<Vm>) -> bool {
+    vm.status.runtime.as_ref().is_some_and(|runtime| {
+        runtime.agent.is_none() && runtime.nics.iter().any(|nic| nic.bridge.is_some())
+    })
+}
+
+/// The guest's addresses, except those in QEMU's user-mode network, which are the same in every
+/// guest and unreachable from outside.
+fn bridged_addresses(vm: &Object<Vm>) -> Vec<String> {
+    let Some(runtime) = &vm.status.runtime else { return Vec::new() };
+    let bridged = runtime.nics.iter().filter(|nic| nic.bridge.is_some()).count();
+    if bridged == 0 {
+        return Vec::new();
+    }
+    let is_user_mode = |address: &str| {
+        bridged < runtime.nics.len()
+            && (address.starts_with("10.0.2.") || address.starts_with("fec0:"))
+    };
+    let addresses = runtime.agent.iter().flat_map(|agent| &agent.addresses);
+    addresses.filter(|address| !is_user_mode(address)).cloned().collect()
+}
+
+fn port_forwards(vm: &Object<Vm>) -> impl Iterator<Item = &PortForward> {
+    vm.spec.nics.iter().flatten().flat_map(|nic| &nic.ports)
+}
+
+fn protocol_suffix(port: &PortForward) -> &'static str {
+    if port.protocol == Protocol::Udp { "/udp" } else { "" }
+}
+
+/// The addresses that the guest agent reports.
+fn addresses(vm: &Object<Vm>) -> String {
+    if is_address_unknown(vm) {
+        return UNKNOWN_ADDRESS.to_owned();
+    }
+    text(&agent(vm).map(|agent| &agent.addresses))
+}
+
+fn agent(vm: &Object<Vm>) -> Option<&GuestAgent> {
+    vm.status.runtime.as_ref()?.agent.as_ref()
+}
+
+fn exit(vm: &Object<Vm>) -> Option<&Exit> {
+    vm.status.runtime.as_ref()?.exit.as_ref()
+}
+
+/// Formats each NIC on one line: network, model, MAC address and, if it is unplugged, why.
+fn nics(vm: &Object<Vm>) -> String {
+    lines(vm.spec.nics.iter().flatten().enumerate().map(|(index, nic)| {
+        let mut parts = vec![text(&nic.network)];
+        parts.extend(nic.model.as_ref().map(text));
+        if let Some(state) = vm.status.runtime.as_ref().and_then(|runtime| runtime.nics.get(index))
+        {
+            parts.push(text(&state.mac));
+            parts.extend(state.unplugged.as_ref().map(|reason| format!("unplugged: {reason}")));
+        }
+        parts.join(", ")
+    }))
+}
+
+/// Formats port forwards in `--port` syntax: `8080:80, 0.0.0.0:53:53/udp`.
+fn ports(vm: &Object<Vm>) -> String {
+    text(&port_forwards(vm).map(port).collect::<Vec<_>>())
+}
+
+fn port(port: &PortForward) -> String {
+    let address = match port.address {
+        IpAddr::V4(Ipv4Addr::LOCALHOST) => String::new(),
+        IpAddr::V4(address) => format!("{address}:"),
+        IpAddr::V6(address) => format!("[{address}]:"),
+    };
+    format!("{address}{}:{}{}", port.host, port.guest, protocol_suffix(port))
+}
+
+fn disks(vm: &Object<Vm>) -> String {
+    lines(vm.spec.disks.iter().map(|disk| {
+        let bus = disk.bus.map(|bus| format!(", {}", text(&bus))).unwrap_or_default();
+        let owned = if disk.owned { ", deleted with the VM" } else { "" };
+        format!("{} (volume {}{bus}{owned})", disk.name, text(&disk.volume))
+    }))
+}
+
+fn cdroms(vm: &Object<Vm>) -> String {
+    lines(vm.spec.cdroms.iter().map(|drive| match &drive.image {
+        None => format!("{} (empty)", drive.name),
+        Some(image) => format!("{} (image {image})", drive.name),
+    }))
+}
+
+/// The display name of the VM's firmware.
+fn firmware(vm: &Object<Vm>) -> String {
+    let name = match vm.spec.firmware {
+        Firmware::Bios => "BIOS",
+        Firmware::Uefi => "UEFI",
+        Firmware::UefiSecure => "UEFI with secure boot",
+    };
+    name.to_owned()
+}
+
+fn tpm(vm: &Object<Vm>) -> String {
+    if vm.spec.tpm { "2.0" } else { "no" }.to_owned()
+}
+
+/// Formats the VM's node constraints, if any: `nodes of zone east, disk=nvme`.
+fn node_selector(vm: &Object<Vm>) -> String {
+    let Some(selector) = &vm.spec.on else { return NONE.to_owned() };
+    let zone = selector.zone.iter().map(|zone| format!("zone {zone}"));
+    let labels = selector.labels.iter().map(|(key, value)| format!("{key}={value}"));
+    let constraints = zone.chain(labels).collect::<Vec<_>>().join(", ");
+    if constraints.is_empty() {
+        return NONE.to_owned();
+    }
+    let preferred = if selector.preferred { ", preferred" } else { "" };
+    format!("nodes of {constraints}{preferred}")
+}
+
+fn restarts(vm: &Object<Vm>) -> String {
+    text(&vm.status.runtime.as_ref().map(|runtime| runtime.restarts).filter(|count| *count > 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+    use novacron_model::Time;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::decode::fixture;
+    use crate::table;
+
+    #[test]
+    fn show_includes_the_virtual_hardware() {
+        let mut vm = web();
+        vm["spec"]["preset"] = json!("windows");
+        vm["spec"]["firmware"] = json!("uefi_secure");
+        vm["spec"]["tpm"] = json!(true);
+        vm["spec"]["boot"] = json!(["cd0", "root"]);
+        vm["spec"]["disks"][1]["bus"] = json!("sata");
+        vm["spec"]["nics"][0]["network"] = json!("lan");
+        vm["spec"]["nics"][0]["model"] = json!("virtio");
+        let shown = table::detail_view(NOUN.columns, &fixture(vm.clone()), Time(3_600_000));
+        let machine = shown.lines().skip_while(|line| !line.starts_with("Disks"));
+        let machine: Vec<_> = machine.take_while(|line| !line.starts_with("Restart:")).collect();
+        expect![[r"
+            Disks:       root (volume web-root, deleted with the VM)
+                         data (volume data, sata)
+            NICs:        lan, virtio
+            Preset:      windows
+            Firmware:    UEFI with secure boot
+            CPU model:   baseline
+            TPM:         2.0
+            Boot order:  cd0, root
+            NUMA:        preferred
+            Protected:   no"]]
+        .assert_eq(&machine.join("\n"));
+        (vm["spec"]["firmware"], vm["spec"]["tpm"]) = (json!("bios"), json!(false));
+        let shown = table::detail_view(NOUN.columns, &fixture(vm), Time(3_600_000));
+        assert!(
+            shown.contains("Firmware:    BIOS\nCPU model:   baseline\nTPM:         no\n"),
+            "{shown}"
+        );
+    }
+
+    fn web() -> Value {
+        json!({
+            "meta": {"name": "web", "project": "default",  "owner": "root",
+                "created": "1970-01-01T00:00:00Z", "labels": {"tier": "front"}},
+            "spec": {"run": "running", "cpus": 2, "memory": 2_147_483_648_u64, "image": "debian",
+                "disks": [{"name": "root", "volume": "web-root", "owned": true},
+                    {"name": "data", "volume": "data"}],
+                "nics": [{"ports": [
+                    {"address": "127.0.0.1", "host": 8080, "guest": 80, "protocol": "tcp"},
+                    {"address": "::", "host": 53, "guest": 53, "protocol": "udp"}]}],
+                "restart": "on_failure", "unknown": true},
+            "status": {"state": "running", "placement": {"node": "n1"},
+                "runtime": {"state": "running", "since": "1970-01-01T00:00:00Z", "pid": 4711,
+                    "observed_generation": 1, "restarts": 1,
+                    "agent": {"version": "7",
+                        "os": "Debian\u{1b}[31m 12", "addresses": ["10.0.2.15"]}}},
+        })
+    }
+
+    #[test]
+    fn list_shows_the_main_columns() {
+        expect![[r"
+            NAME  STATE    CPUS  MEMORY  ADDRESS            PORTS                    IMAGE   NODE  AGE
+            web   running     2   2 GiB  127.0.0.1:8080 +1  8080:80, [::]:53:53/udp  debian  n1    60m"]]
+        .assert_eq(&table::list(NOUN.columns, &[fixture(web())], Time(3_600_000)));
+    }
+
+    #[test]
+    fn show_strips_control_characters_from_guest_text() {
+        let shown = table::detail_view(NOUN.columns, &fixture(web()), Time(3_600_000));
+        assert!(!shown.contains('\u{1b}'));
+        expect![[r"
+            Name:       web
+            State:      running
+            CPUs:       2
+            Memory:     2 GiB
+            Address:    10.0.2.15
+            Ports:      8080:80, [::]:53:53/udp
+            Image:      debian
+            Node:       n1
+            Age:        60m
+            Disks:      root (volume web-root, deleted with the VM)
+                        data (volume data)
+            Preset:     linux
+            Firmware:   BIOS
+            CPU model:  baseline
+            TPM:        no
+            NUMA:       preferred
+            Protected:  no
+            Restart:    on_failure
+            Restarts:   1
+            HA:         none
+            Guest OS:   Debian [31m 12
+            PID:        4711
+            Labels:     tier=front
+            Owner:      root
+            UID:        00000000-0000-0000-0000-000000000000"]]
+        .assert_eq(&shown);
+    }
+
+    #[test]
+    fn list_address_is_reachable_from_outside() {
+        let address = |nics: Value, addresses: Value| {
+            let mut vm = web();
+            vm["spec"]["nics"] = json!([{}]);
+            vm["status"]["runtime"]["nics"] = nics;
+            vm["status"]["runtime"]["agent"] = addresses;
+            endpoint(&fixture(vm))
+        };
+        let agent = json!({"version": "7", "addresses": ["10.0.2.15", "192.0.2.7"]});
+        let (user, bridged) = (json!({"mac": ""}), json!({"mac": "", "bridge": "br0"}));
+        assert_eq!(address(json!([user]), agent.clone()), "-");
+        assert_eq!(address(json!([user, bridged]), agent.clone()), "192.0.2.7");
+        assert_eq!(address(json!([bridged]), agent), "10.0.2.15 +1", "a LAN may use this range");
+        assert_eq!(address(json!([bridged]), Value::Null), UNKNOWN_ADDRESS);
+    }
+}

@@ -1,0 +1,44 @@
+//! Decodes API responses into the `model` types.
+//!
+//! A response stays JSON until a command reads it, so `-o json`, `-o yaml` and `edit` keep the
+//! fields that this version does not know, and work even if the response does not decode.
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::failure::{Failure, Result};
+
+/// Decodes a response. Unknown fields are ignored; an unknown enum value is an error.
+pub fn decode<T: DeserializeOwned>(value: &Value) -> Result<T> {
+    T::deserialize(value).map_err(|error| {
+        Failure::failed(format!("cannot decode the server's response: {error}"))
+            .hint("the server may be newer than this client; compare them with `novacron version`")
+    })
+}
+
+/// Decodes one top-level field, for a command that must work even if the others do not decode. A
+/// missing field is `null`.
+pub fn decode_field<T: DeserializeOwned>(value: &Value, field: &str) -> Result<T> {
+    decode(&value[field])
+}
+
+/// The name of an object of any kind, even one that does not decode.
+pub fn object_name(object: &Value) -> Option<&str> {
+    object["meta"]["name"].as_str()
+}
+
+/// Decodes an object for a test, adding the metadata that `object` leaves out.
+#[cfg(test)]
+pub fn fixture<K: novacron_model::Kind>(mut object: Value) -> novacron_model::Object<K> {
+    for (field, default) in [
+        ("name", Value::from("test")),
+        ("uid", uuid::Uuid::nil().to_string().into()),
+        ("generation", 1.into()),
+        ("created", "1970-01-01T00:00:00Z".into()),
+    ] {
+        if object["meta"][field].is_null() {
+            object["meta"][field] = default;
+        }
+    }
+    decode(&object).unwrap()
+}

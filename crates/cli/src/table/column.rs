@@ -1,0 +1,86 @@
+//! Table columns: a title, and a function that formats one cell of a typed row.
+
+use novacron_model::{Kind, Object, Time};
+
+use super::{NONE, duration, text};
+
+/// One field of a `T`, shown in lists, in the detail view or in both.
+pub struct Column<T> {
+    pub(super) title: &'static str,
+    cell: Cell<T>,
+    pub(super) listed: bool,
+    pub(super) detailed: bool,
+    pub(super) right_aligned: bool,
+}
+
+enum Cell<T> {
+    Plain(fn(&T) -> String),
+    Timed(fn(&T, Time) -> String),
+    Elapsed(fn(&T) -> Option<Time>),
+}
+
+impl<T> Column<T> {
+    const fn of(title: &'static str, cell: Cell<T>) -> Self {
+        Self { title, cell, listed: true, detailed: true, right_aligned: false }
+    }
+
+    /// A column shown in lists and in the detail view.
+    pub const fn new(title: &'static str, cell: fn(&T) -> String) -> Self {
+        Self::of(title, Cell::Plain(cell))
+    }
+
+    /// Like [`Column::new`], but right-aligned in lists, for numbers and sizes.
+    pub const fn number(title: &'static str, cell: fn(&T) -> String) -> Self {
+        Self { right_aligned: true, ..Self::new(title, cell) }
+    }
+
+    /// Like [`Column::new`], for a cell that depends on the current time.
+    pub const fn timed(title: &'static str, cell: fn(&T, Time) -> String) -> Self {
+        Self::of(title, Cell::Timed(cell))
+    }
+
+    /// The time elapsed since a timestamp.
+    pub const fn elapsed(title: &'static str, since: fn(&T) -> Option<Time>) -> Self {
+        Self { right_aligned: true, ..Self::of(title, Cell::Elapsed(since)) }
+    }
+
+    /// A column shown only in the detail view.
+    pub const fn detail(title: &'static str, cell: fn(&T) -> String) -> Self {
+        Self::new(title, cell).unlisted()
+    }
+
+    /// A column shown only in lists.
+    pub const fn list_only(title: &'static str, cell: fn(&T) -> String) -> Self {
+        Self { detailed: false, ..Self::new(title, cell) }
+    }
+
+    /// Restricts a column to the detail view.
+    pub const fn unlisted(self) -> Self {
+        Self { listed: false, ..self }
+    }
+
+    pub(super) fn format(&self, row: &T, now: Time) -> String {
+        match self.cell {
+            Cell::Plain(cell) => cell(row),
+            Cell::Timed(cell) => cell(row, now),
+            Cell::Elapsed(since) => {
+                since(row).map_or_else(|| NONE.to_owned(), |time| duration(now.since(time)))
+            }
+        }
+    }
+}
+
+/// The metadata columns that all kinds share.
+impl<K: Kind> Column<Object<K>> {
+    pub const NAME: Self = Self::new("Name", |object| text(&object.meta.name));
+    pub const AGE: Self = Self::elapsed("Age", |object| Some(object.meta.created));
+    pub const LABELS: Self = Self::detail("Labels", labels);
+    pub const OWNER: Self = Self::detail("Owner", |object| text(&object.meta.owner));
+    pub const UID: Self = Self::detail("UID", |object| text(&object.meta.uid));
+}
+
+/// `a=1, b=2`.
+pub fn labels<K: Kind>(object: &Object<K>) -> String {
+    let pairs = object.meta.labels.iter().map(|(key, value)| format!("{key}={value}"));
+    text(&pairs.collect::<Vec<_>>())
+}

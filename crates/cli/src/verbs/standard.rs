@@ -1,0 +1,162 @@
+//! The standard command group of a resource kind: `create`, `list`, `show`, `set`, `edit` and
+//! `delete`.
+//!
+//! To add one, implement [`Resource`] for the model's kind, as `tenancy/organization.rs` does, then
+//! add a `StandardCommand<Kind>` variant to [`crate::Command`] and call its `run`. A group with
+//! more verbs flattens [`StandardCommand`] into its own enum, as `identity/role.rs` does.
+
+use std::fmt::Debug;
+
+use clap::{Args, Subcommand};
+use novacron_model::key::display_kind;
+use novacron_model::{Kind, Object};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::{DeleteArgs, ListArgs, delete, edit, list, set};
+use crate::args::{LabelArgs, WaitArgs, draft};
+use crate::failure::{Failure, Result};
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::table::Column;
+use crate::task;
+
+/// A resource kind that has the standard verbs.
+pub trait Resource: Kind {
+    const HELP: Help;
+    const COLUMNS: &'static [Column<Object<Self>>];
+    /// The flags of `create`, apart from the name, `--label` and the flags for waiting.
+    type Create: Args + Serialize + Debug + Clone;
+    /// The flags of `set`, apart from the name and `--label`. A switch must be an `Option<bool>`,
+    /// so that leaving it out changes nothing.
+    type Set: Args + Serialize + Debug + Clone;
+
+    /// The spec of a new object. By default, each flag sets the field that it serializes as.
+    fn create_spec(flags: &Self::Create) -> Result<Value> {
+        given_flags(flags)
+    }
+
+    /// The merge patch of the spec. By default, each flag sets the field that it serializes as.
+    fn set_spec(flags: &Self::Set) -> Result<Value> {
+        given_flags(flags)
+    }
+}
+
+/// The help text that differs between kinds.
+pub struct Help {
+    /// The name argument in usage lines: `POOL`.
+    pub placeholder: &'static str,
+    pub create: &'static str,
+    pub list: &'static str,
+    pub set: &'static str,
+    pub delete: &'static str,
+}
+
+/// The flags of a verb that sets only labels.
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct NoFlags {}
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum StandardCommand<K: Resource> {
+    #[command(about = K::HELP.create)]
+    Create {
+        #[arg(value_name = K::HELP.placeholder, help = name_help(K::KIND))]
+        name: String,
+        #[command(flatten)]
+        flags: K::Create,
+        #[command(flatten)]
+        labels: LabelArgs,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    #[command(about = K::HELP.list)]
+    List(ListArgs),
+    #[command(about = format!("Show one {}", display_kind(K::KIND)))]
+    Show {
+        #[arg(value_name = K::HELP.placeholder, help = name_help(K::KIND))]
+        name: String,
+    },
+    #[command(about = K::HELP.set)]
+    Set {
+        #[arg(value_name = K::HELP.placeholder, help = name_help(K::KIND))]
+        name: String,
+        #[command(flatten)]
+        flags: K::Set,
+        #[command(flatten)]
+        labels: LabelArgs,
+    },
+    #[command(about = edit_help(K::KIND))]
+    Edit {
+        #[arg(value_name = K::HELP.placeholder, help = name_help(K::KIND))]
+        name: String,
+    },
+    #[command(about = K::HELP.delete)]
+    Delete(DeleteArgs),
+}
+
+impl<K: Resource> StandardCommand<K> {
+    pub(crate) async fn run(self, session: &Session) -> Result<()> {
+        let noun = &ResourceKind::new(K::COLUMNS);
+        match self {
+            Self::Create { name, flags, labels, wait } => {
+                create(session, noun, &name, &labels, &K::create_spec(&flags)?, &wait).await
+            }
+            Self::List(args) => list::list(session, noun, &args).await,
+            Self::Show { name } => session.show(noun, &name).await,
+            Self::Set { name, flags, labels } => {
+                set::set(session, noun, &name, &labels, K::set_spec(&flags)?).await
+            }
+            Self::Edit { name } => edit::edit(session, noun, &name).await,
+            Self::Delete(args) => delete::delete(session, noun, &args).await,
+        }
+    }
+}
+
+/// Creates an object, waits for its task if it has one, and prints the result.
+pub async fn create<K: Kind>(
+    session: &Session,
+    noun: &ResourceKind<K>,
+    name: &str,
+    labels: &LabelArgs,
+    spec: &Value,
+    wait: &WaitArgs,
+) -> Result<()> {
+    let response = session.create(noun, &draft(name, labels, spec)).await?;
+    let message = format!("{} created", noun.display_name(name));
+    let path = noun.path(&session.project, name);
+    task::wait_and_report(session, response, wait, &message, Some(path)).await
+}
+
+/// Serializes flags as a spec, without the options and lists that were not given.
+fn given_flags(flags: &impl Serialize) -> Result<Value> {
+    let mut spec = serde_json::to_value(flags)
+        .map_err(|error| Failure::usage(format!("cannot encode the options: {error}")))?;
+    if let Some(fields) = spec.as_object_mut() {
+        fields.retain(|_, value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty));
+    }
+    Ok(spec)
+}
+
+fn name_help(kind: &str) -> String {
+    format!("Name of the {}", display_kind(kind))
+}
+
+fn edit_help(kind: &str) -> String {
+    let kind = display_kind(kind);
+    let article = if kind.starts_with(['a', 'e', 'i', 'o']) { "an" } else { "a" };
+    format!("Edit {article} {kind} in your text editor")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_given_flags_become_spec_fields() {
+        let flags = json!({"path": null, "permissions": [], "description": "", "shared": false});
+        assert_eq!(given_flags(&flags), Ok(json!({"description": "", "shared": false})));
+        assert_eq!(given_flags(&NoFlags {}), Ok(json!({})));
+    }
+}
