@@ -4,20 +4,24 @@ use std::ops::{BitAnd, BitOr, BitOrAssign};
 use std::sync::LazyLock;
 use std::{array, fmt};
 
-use novacron_model::identity::permission::{self, ALL, ROLES};
+use novacron_model::identity::permission::{self, ROLES};
 
 use crate::roles;
 
 const WORD_BITS: usize = u64::BITS as usize;
 const WORDS: usize = permission::COUNT.div_ceil(WORD_BITS);
 
+/// Every permission, in the order of its bit.
+static NAMES: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| permission::each().collect());
+
 /// The permissions of each built-in role at each scope.
 static BUILT_IN: LazyLock<[[Permissions; 3]; ROLES.len()]> = LazyLock::new(|| {
     ROLES.map(|role| {
         [Reach::System, Reach::Organization, Reach::Project].map(|reach| {
-            Permissions::from_flags(ALL.iter().flat_map(|kind| {
-                kind.verbs.iter().map(move |verb| roles::allows(role, reach, kind, verb))
-            }))
+            Permissions::from_flags(
+                permission::with_rules()
+                    .map(|(kind, verb, rbac)| roles::allows(role, reach, kind, verb, rbac)),
+            )
         })
     })
 });
@@ -42,8 +46,9 @@ pub struct Permission {
 impl Permission {
     /// Returns `None` for an unknown permission, which only an unrestricted caller has.
     pub fn find(kind: &str, verb: &str) -> Option<Self> {
-        let found = permission::each().enumerate().find(|(_, each)| *each == (kind, verb));
-        found.map(|(index, (kind, verb))| Self { kind, verb, index })
+        let index = NAMES.iter().position(|name| *name == (kind, verb))?;
+        let (kind, verb) = NAMES[index];
+        Some(Self { kind, verb, index })
     }
 }
 

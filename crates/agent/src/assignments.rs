@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_model::compute::vm::VmState;
+use novacron_model::kind::AgentWork;
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::{
-    Image, Kind, Member, Node as NodeKind, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key,
+    Image, Kind, KindId, Member, Node as NodeKind, Object, Result, Snapshot as VmSnapshot, Vm,
+    Volume, key,
 };
 use novacron_store::{Change, Key, Record, Selection, Snapshot, Watch, object};
 use tokio::time::sleep;
@@ -117,28 +119,31 @@ fn list(node: &Arc<Node>, at: &Snapshot) {
     }
 }
 
+fn work_for(family: &Key) -> AgentWork {
+    KindId::of_key(family.as_str()).map_or(AgentWork::None, |kind| kind.descriptor().agent)
+}
+
 fn hint(node: &Arc<Node>, family: &Key, records: &[&Record]) {
-    let kind = family.as_str().split('/').next().unwrap_or_default();
-    let hinted = match kind {
-        Vm::KIND => object::assemble::<Vm>(records).map(|vm| {
+    let hinted = match work_for(family) {
+        AgentWork::VmActor => object::assemble::<Vm>(records).map(|vm| {
             if vm.is_some_and(|vm| !vm::is_idle(&vm)) {
                 wake(node, family);
             } else {
                 node.actors.wake(family);
             }
         }),
-        Volume::KIND => object::assemble::<Volume>(records).map(|volume| {
+        AgentWork::VolumeActor => object::assemble::<Volume>(records).map(|volume| {
             if let Some(volume) = volume {
                 hint_volume(node, family, &volume);
             }
         }),
-        Image::KIND => object::assemble::<Image>(records).map(|image| {
+        AgentWork::ImageActor => object::assemble::<Image>(records).map(|image| {
             if image.is_some_and(|image| !image::is_idle(node.name(), &image)) {
                 wake(node, family);
             }
         }),
-        VmSnapshot::KIND => hint_snapshot(node, family),
-        _ => Ok(()),
+        AgentWork::VmSnapshot => hint_snapshot(node, family),
+        AgentWork::None => Ok(()),
     };
     if let Err(error) = hinted {
         tracing::warn!(%family, %error, "cannot read object; skipping it");
@@ -203,12 +208,11 @@ pub(crate) fn wake(node: &Arc<Node>, family: &Key) {
         node.actors.wake(family);
         return;
     };
-    let kind = family.as_str().split('/').next().unwrap_or_default();
-    match kind {
-        Vm::KIND => act(node, vm::actor::run(node.clone(), seat)),
-        Volume::KIND => act(node, volume::run(node.clone(), seat)),
-        Image::KIND => act(node, image::run(node.clone(), seat)),
-        _ => drop::<ActorSlot>(seat),
+    match work_for(family) {
+        AgentWork::VmActor => act(node, vm::actor::run(node.clone(), seat)),
+        AgentWork::VolumeActor => act(node, volume::run(node.clone(), seat)),
+        AgentWork::ImageActor => act(node, image::run(node.clone(), seat)),
+        AgentWork::VmSnapshot | AgentWork::None => drop::<ActorSlot>(seat),
     }
 }
 

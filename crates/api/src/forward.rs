@@ -24,7 +24,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use hyper_util::rt::TokioIo;
 use novacron_model::{
-    Error, Image, Kind, Name, Node, Object, ObjectRef, Project, Result, Vm, Volume,
+    Error, Image, Kind, KindId, Name, Node, Object, ObjectRef, Project, Result, Vm, Volume, key,
 };
 use novacron_store::{Snapshot, Store, object};
 
@@ -86,17 +86,11 @@ async fn owning_node(api: &Api, path: &str) -> Option<String> {
 }
 
 /// The node that tracks the progress of work on an object.
-pub fn progress_node(at: &Snapshot, on: &ObjectRef) -> Option<Name> {
-    let (project, name) = (on.project.as_ref()?.as_str(), on.name.as_str());
-    match on.kind.as_str() {
-        Vm::KIND => {
-            let status = find::<Vm>(at, project, name)?.status;
-            status.migration.map(|migration| migration.from).or(status.placement?.node)
-        }
-        Volume::KIND => Some(find::<Volume>(at, project, name)?.status.location?.node),
-        Image::KIND => Some(find::<Image>(at, project, name)?.status.location?.node),
-        _ => None,
-    }
+pub fn progress_node(at: &Snapshot, target: &ObjectRef) -> Option<Name> {
+    let kind = KindId::from_name(&target.kind)?.info();
+    let project = object::get::<Project>(at, None, target.project.as_ref()?.as_str()).ok()??;
+    let prefix = key::prefix_of(kind.name, kind.scope, Some(project.meta.uid));
+    novacron_control::kind::progress_node(at, &(prefix + &target.name))
 }
 
 fn find<K: Kind>(at: &Snapshot, project: &str, name: &str) -> Option<Object<K>> {

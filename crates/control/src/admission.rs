@@ -1,5 +1,6 @@
 //! Types and checks shared by the admission of all resource kinds.
 
+use novacron_model::kind::ProjectDeletion;
 use novacron_model::meta::{check_labels, check_name};
 use novacron_model::request::{DeletePreview, Draft, DraftMeta};
 use novacron_model::{
@@ -10,8 +11,10 @@ use novacron_store::{CommitError, Key, Precondition, Snapshot, Txn, object};
 use serde_json::Value;
 use uuid::Uuid;
 
+use crate::cluster::member::version;
 use crate::events::{self, EventDraft, display_ref};
 use crate::index::{self, Row, row};
+use crate::kind::{Since, hooks};
 use crate::storage::catalogue::Published;
 use crate::tenancy::quota;
 
@@ -158,8 +161,12 @@ impl Request<'_> {
     }
 
     /// Validates a draft's name, labels and annotations and builds the new object's metadata.
-    /// Requires that the project, if any, is unchanged at commit.
+    /// Requires that the project, if any, is unchanged at commit. Fails if the cluster version
+    /// is too old for the kind.
     pub(crate) fn new_meta<K: Kind>(&mut self, txn: &mut Txn, draft: DraftMeta) -> Result<Meta> {
+        if let Since::Version(required, feature) = hooks(K::DESCRIPTOR.id).since {
+            version::require(self.at, required, feature)?;
+        }
         check_name::<K>(&draft.name)?;
         let project = match K::SCOPE {
             novacron_model::Scope::Project => Some(self.home()?.name),
@@ -236,7 +243,7 @@ impl Request<'_> {
         rows: Vec<Row>,
     ) -> Result<()> {
         let mut index = object::label_rows(&object.meta);
-        index.extend(rows);
+        index.extend(with_project_row::<K>(self.scope::<K>(), rows));
         object::create(txn, self.scope::<K>(), object, index)?;
         let about = object.reference();
         self.note(
@@ -302,8 +309,19 @@ pub(crate) fn rewrite<K: Kind>(
         let rows = record.map(|record| record.index.to_vec()).unwrap_or_default();
         rows.into_iter().filter(|(name, _)| !name.starts_with(&label)).collect()
     };
-    index.extend(rows.unwrap_or_else(kept));
+    index.extend(rows.map_or_else(kept, |rows| with_project_row::<K>(scope, rows)));
     object::update(txn, at, scope, old, new, index)
+}
+
+/// Adds the row that blocks project deletion, if the kind's descriptor asks for it.
+fn with_project_row<K: Kind>(scope: Option<Uuid>, mut rows: Vec<Row>) -> Vec<Row> {
+    if let (ProjectDeletion::Blocks, Some(project)) = (K::DESCRIPTOR.project_deletion, scope) {
+        let project_row = row(index::PROJECT, &project);
+        if !rows.contains(&project_row) {
+            rows.push(project_row);
+        }
+    }
+    rows
 }
 
 /// Adds the precondition that the object's spec record is unchanged.

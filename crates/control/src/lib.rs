@@ -6,6 +6,8 @@
 //! in `leader` commits the results of planners. Running either twice is harmless, because every
 //! transaction carries its preconditions.
 //!
+//! [`kind`] has the rules of each resource kind: its planner, quota usage, tasks and worker access.
+//!
 //! # Admission
 //!
 //! [`Resource`] creates, updates and deletes objects of any kind. Other operations are free
@@ -16,11 +18,11 @@
 //!
 //! # Planners
 //!
-//! The control loop runs on the leader only. A *family* is the key of an object.
+//! The control loop runs on the leader only. It queues object keys.
 //!
 //! ```text
-//!  start:      commit bootstrap(..); queue families(at); run audit(at, now)
-//!  on change:  queue the object, and related(at, family) on a snapshot that has the change
+//!  start:      commit bootstrap(..); queue object_keys(state); run audit(state, now)
+//!  on change:  queue the object, and related(state, key) on a snapshot that has the change
 //!              (also for Gone: related then finds the objects that waited for it)
 //!  each round: plans = planners.round(new snapshot, some objects, now)
 //!              commit every plan.txn concurrently:
@@ -56,6 +58,7 @@ pub mod compute;
 mod events;
 pub mod identity;
 pub mod index;
+pub mod kind;
 pub mod network;
 pub mod plan;
 mod planners;

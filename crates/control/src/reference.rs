@@ -76,7 +76,8 @@ fn check_ready(image: &Object<Image>, field: &str) -> Result<()> {
     Err(Error::conflict(format!("image \"{}\" is {state}", image.name())).at(field))
 }
 
-fn find<K: Kind>(
+/// Resolves a reference to an object of any kind.
+pub(crate) fn find<K: Kind>(
     at: &Snapshot,
     txn: &mut Txn,
     scope: Option<Uuid>,

@@ -19,7 +19,7 @@ use crate::plan::Plan;
 
 mod cancel;
 mod cleanup;
-mod goal;
+pub(crate) mod goal;
 mod prune;
 
 pub use cancel::cancel;

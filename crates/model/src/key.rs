@@ -5,6 +5,7 @@
 
 use uuid::Uuid;
 
+use crate::kind::KindId;
 use crate::meta::{Kind, Scope};
 
 /// The scope part of the key of cluster-scoped objects.
@@ -60,11 +61,7 @@ pub fn section(object: &str, section: &str) -> String {
 
 /// A kind as written in sentences: `VM`, `volume`, `join token`.
 pub fn display_kind(kind: &str) -> &str {
-    match kind {
-        "vm" => "VM",
-        "join-token" => "join token",
-        other => other,
-    }
+    KindId::from_name(kind).map_or(kind, |id| id.descriptor().display_name)
 }
 
 /// Index of objects by label: (`label:KEY`, value).

@@ -1,5 +1,5 @@
-//! The vocabulary of NovaCron: every resource's spec and status, names, units, validation and
-//! the one error.
+//! The data model of NovaCron: every resource's spec and status, names, units, validation and
+//! the error type.
 //!
 //! Nothing here performs IO, reads a clock or draws random numbers. The wire form of a type is
 //! also its stored form (but for [`Secret`]), so a change to any type is a change to stored data:
@@ -10,6 +10,7 @@ pub mod compute;
 pub mod error;
 pub mod identity;
 pub mod key;
+pub mod kind;
 pub mod meta;
 pub mod monitoring;
 pub mod name;
@@ -39,6 +40,7 @@ pub use identity::provider::Provider;
 pub use identity::role::Role;
 pub use identity::token::Token;
 pub use identity::user::{User, UserRef};
+pub use kind::KindId;
 pub use meta::{Kind, Meta, NameRule, Object, ObjectRef, Scope};
 pub use monitoring::audit::AuditEntry;
 pub use monitoring::event::{Event, Level};

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::error::{Error, Result};
+use crate::kind::Descriptor;
 use crate::name::Name;
 use crate::tenancy::project::ProjectName;
 use crate::tenancy::quota::QuotaSubject;
@@ -47,6 +48,7 @@ pub trait Kind: Clone + Debug + PartialEq + Send + Sync + 'static {
     const PLURAL: &'static str;
     const SCOPE: Scope;
     const NAMES: NameRule = NameRule::Label;
+    const DESCRIPTOR: Descriptor;
     /// Desired state; written by users, or by a controller on their behalf.
     type Spec: Serialize + DeserializeOwned + Clone + Debug + PartialEq + Send + Sync + ToSchema;
     /// Observed state: a JSON object with one key per section. Each section has exactly one writer.

@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::error::{Error, Result};
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 
@@ -23,6 +27,23 @@ impl Kind for Network {
     const KIND: &'static str = "network";
     const PLURAL: &'static str = "networks";
     const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Network,
+        display_name: "network",
+        allows: Allows::ALL,
+        verbs: &[],
+        // `bridge`: attach it to a host bridge.
+        rbac: Rbac { extra: &["bridge"], system_only: &["bridge"], ..Rbac::of(Area::Workloads) },
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::OnCreate {
+            permission: "bridge",
+            // Only bridge networks have this field, however `kind` is encoded.
+            applies: |spec| !spec["bridge"].is_null(),
+        },
+        project_deletion: ProjectDeletion::Blocks,
+        agent: AgentWork::None,
+    };
     type Spec = NetworkSpec;
     type Status = NetworkStatus;
 

@@ -6,6 +6,10 @@ use utoipa::ToSchema;
 use crate::compute::balance::Balance;
 use crate::compute::vm::{MigrationMethod, MigrationStats};
 use crate::error::Error;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    VerbResponse, Visibility, WriteCheck,
+};
 use crate::meta::{Kind, NameRule, ObjectRef, Scope};
 use crate::name::Name;
 use crate::units::Time;
@@ -24,6 +28,18 @@ impl Kind for Task {
     const PLURAL: &'static str = "tasks";
     const SCOPE: Scope = Scope::Project;
     const NAMES: NameRule = NameRule::Uid;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Task,
+        display_name: "task",
+        allows: Allows { create: false, update: false, delete: true },
+        verbs: VERBS,
+        rbac: Rbac::of(Area::Workloads),
+        visibility: Visibility::ByTarget,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Cascades,
+        agent: AgentWork::None,
+    };
     type Spec = TaskSpec;
     type Status = TaskStatus;
 
@@ -31,6 +47,8 @@ impl Kind for Task {
         status.state = status.outcome.as_ref().map_or(TaskState::Running, |outcome| outcome.state);
     }
 }
+
+const VERBS: &[Verb] = &[Verb::new("cancel", "Cancels the task.", None, VerbResponse::Task)];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskSpec {

@@ -8,8 +8,9 @@ use std::sync::OnceLock;
 
 use axum::http::Method;
 use novacron_access::Permission;
+use novacron_model::Scope;
+use novacron_model::kind::Visibility;
 use novacron_model::monitoring::history::Stream;
-use novacron_model::{Grant, Kind, Organization, Pool, Project, Role, Scope, Token, User};
 
 use crate::graphql::camel;
 use crate::openapi::schemas::object_name;
@@ -99,13 +100,6 @@ const FURTHER: &[ExtraCheck] = &[
 
 /// Catch-all routes, which return 404 to every caller.
 const NOWHERE: [&str; 2] = ["/v1", "/v1/{*rest}"];
-
-/// Tenant-owned kinds outside projects; [`super::visibility`] authorizes them per object.
-pub(crate) const OF_TENANTS: [&str; 5] =
-    [Organization::KIND, Project::KIND, User::KIND, Grant::KIND, Token::KIND];
-
-/// Cluster-scoped kinds that every caller may read.
-const FOR_ALL: [&str; 2] = [Role::KIND, Pool::KIND];
 
 struct Requirements {
     /// By method and path.
@@ -197,10 +191,13 @@ impl Requirements {
 /// The requirement of a verb on a kind from the route table.
 pub(super) fn of_kind(row: &Row, verb: &str) -> Option<Requirement> {
     let permission = Permission::find(row.kind, verb)?;
-    Some(match row.scope {
-        Scope::Project => Requirement::In(permission),
-        Scope::Cluster if OF_TENANTS.contains(&row.kind) => Requirement::Nothing,
-        Scope::Cluster if FOR_ALL.contains(&row.kind) && verb == "read" => Requirement::Nothing,
-        Scope::Cluster => Requirement::System(permission),
+    Some(match (row.scope, row.id.descriptor().visibility) {
+        (Scope::Project, _) => Requirement::In(permission),
+        (Scope::Cluster, Visibility::PerObject(_)) => Requirement::Nothing,
+        (Scope::Cluster, Visibility::Everyone) if verb == "read" => Requirement::Nothing,
+        (
+            Scope::Cluster,
+            Visibility::Everyone | Visibility::ByPermission | Visibility::ByTarget,
+        ) => Requirement::System(permission),
     })
 }

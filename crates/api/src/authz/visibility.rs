@@ -1,19 +1,18 @@
 //! Per-object authorization for tenant-owned objects outside projects: who can see, create, update
 //! and delete them. Also redacts the kinds that tenants share.
 
+use std::sync::LazyLock;
+
 use novacron_access::{AccessScope, Permission, Permissions, UserPermissions, permissions_of};
 use novacron_control::identity::user;
 use novacron_model::identity::grant::GRANTEE_INDEX;
+use novacron_model::kind::{self, Redaction, TenantKind, WriteCheck};
 use novacron_model::tenancy::project::organization_of;
-use novacron_model::{
-    Code, Error, Grant, Image, Kind, Name, Network, Organization, Pool, Project, Provider, Role,
-    Task, Token, User, UserRef, Vm, Volume, key,
-};
+use novacron_model::{Code, Error, Grant, Kind, KindId, Name, User, UserRef, Volume, key};
 use novacron_store::{Snapshot, object};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-pub(crate) use super::requirements::OF_TENANTS;
 use super::requirements::{Requirement, of_kind};
 use super::{caller_permissions, decide, limits, unknown};
 use crate::audit;
@@ -23,6 +22,13 @@ use crate::resource::{self, RenderedObject, Target, to_json};
 use crate::rest::events::Filter;
 use crate::route_table::Row;
 use crate::state::Api;
+
+/// The names of the tenant-owned kinds outside projects, which are authorized per object.
+pub(crate) static OF_TENANTS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let per_object =
+        |id: &KindId| matches!(id.descriptor().visibility, kind::Visibility::PerObject(_));
+    KindId::all().filter(per_object).map(KindId::name).collect()
+});
 
 /// The visibility of a restricted caller. Unrestricted callers have no `Visibility`.
 #[derive(Debug, Clone)]
@@ -42,11 +48,6 @@ impl Visibility {
     pub fn of(at: &Snapshot, caller: &Caller) -> Option<Self> {
         let user = caller.user.clone().filter(|_| limits(caller).is_none());
         Some(Self { rights: caller_permissions(at, caller)?, user })
-    }
-
-    /// Whether visibility is decided per object for this kind.
-    pub fn filters_per_object(kind: &str) -> bool {
-        OF_TENANTS.contains(&kind) || kind == Task::KIND
     }
 
     /// Whether the caller may read a kind at all. `project` is set for project-scoped kinds.
@@ -72,56 +73,56 @@ impl Visibility {
 
     /// Whether the caller can see an object. `json` is its spec record or the whole object.
     pub fn sees(&self, at: &Snapshot, kind: &str, name: &str, json: &str) -> bool {
-        if !Self::filters_per_object(kind) {
-            return true;
-        }
-        let Head { spec } = serde_json::from_str(json).unwrap_or_default();
-        match kind {
+        let Some(id) = KindId::from_name(kind) else { return false };
+        let tenant_kind = match id.descriptor().visibility {
+            kind::Visibility::ByPermission | kind::Visibility::Everyone => return true,
             // Node tasks are stored in the default project; hide them from its tenants.
-            Task::KIND => {
-                let of_tenants = spec["target"]["project"].is_string();
-                of_tenants || self.may(Task::KIND, "read", AccessScope::System)
+            kind::Visibility::ByTarget => {
+                let in_project = spec_of(json)["target"]["project"].is_string();
+                return in_project || self.may(kind, "read", AccessScope::System);
             }
-            Project::KIND => self.rights.know(AccessScope::Project(name)),
-            Organization::KIND => self.rights.know(AccessScope::Organization(name)),
-            _ if self.owns(kind, name, &spec) => true,
-            User::KIND => {
-                self.may(kind, "read", scope_of(kind, name, &spec)) || self.shares(at, name)
-            }
-            _ => self.may(kind, "read", scope_of(kind, name, &spec)),
+            kind::Visibility::PerObject(tenant_kind) => tenant_kind,
+        };
+        let spec = spec_of(json);
+        let place = scope_of(tenant_kind, name, &spec);
+        let readable = || self.owns(tenant_kind, name, &spec) || self.may(kind, "read", place);
+        match tenant_kind {
+            TenantKind::Project | TenantKind::Organization => self.rights.know(place),
+            TenantKind::User => readable() || self.shares(at, name),
+            TenantKind::Grant | TenantKind::Token => readable(),
         }
     }
 
-    /// Redacts an object for a tenant: shared kinds keep only the fields needed to choose one, and
-    /// other users only their identity.
+    /// Applies the kind's [`Redaction`] to an object.
     pub fn redact(&self, kind: &str, mut shown: RenderedObject) -> ApiResult<RenderedObject> {
-        if kind == Vm::KIND {
-            return self.without_user_data(shown);
-        }
-        if kind == Pool::KIND && !self.may(Volume::KIND, "read", AccessScope::System) {
+        let id = KindId::from_name(kind);
+        let id = id.ok_or_else(|| Error::internal(format!("there is no kind {kind}")))?;
+        if id == KindId::Pool && !self.may(Volume::KIND, "read", AccessScope::System) {
             // The total includes volumes that the caller cannot see.
             let mut pool = shown.value()?;
             remove(&mut pool["status"], "provisioned");
             shown.json = to_json(&pool)?;
         }
-        let shared = [Pool::KIND, Role::KIND, User::KIND].contains(&kind);
-        if !shared || self.may(kind, "read", AccessScope::System) {
-            return Ok(shown);
-        }
-        let mut whole = shown.value()?;
-        if kind == Pool::KIND {
-            whole["spec"] = json!({ "kind": whole["spec"]["kind"] });
-            let state = &whole["status"]["state"];
-            whole["status"] = json!({ "state": state, "usage": null, "nodes": [] });
-        }
-        if kind == User::KIND {
-            let (name, spec) = (&shown.meta.name, &whole["spec"]);
-            if self.owns(kind, name, spec) || self.may(kind, "read", scope_of(kind, name, spec)) {
-                return Ok(shown);
+        let mut whole;
+        match id.descriptor().redaction {
+            Redaction::None => return Ok(shown),
+            Redaction::CloudInit => return self.without_user_data(kind, shown),
+            _ if self.may(kind, "read", AccessScope::System) => return Ok(shown),
+            Redaction::Shared(redact) => {
+                whole = shown.value()?;
+                redact(&mut whole);
             }
-            whole["spec"]["email"] = "".into();
-            remove(&mut whole["spec"], "organization");
-            whole["status"] = json!({});
+            Redaction::UserDetails => {
+                whole = shown.value()?;
+                let (name, spec) = (&shown.meta.name, &whole["spec"]);
+                let place = scope_of(TenantKind::User, name, spec);
+                if self.owns(TenantKind::User, name, spec) || self.may(kind, "read", place) {
+                    return Ok(shown);
+                }
+                whole["spec"]["email"] = "".into();
+                remove(&mut whole["spec"], "organization");
+                whole["status"] = json!({});
+            }
         }
         whole["meta"]["owner"] = "".into();
         remove(&mut whole["meta"], "labels");
@@ -131,13 +132,17 @@ impl Visibility {
     }
 
     /// Removes cloud-init data, which often holds secrets, unless the caller may update the VM.
-    fn without_user_data(&self, mut shown: RenderedObject) -> ApiResult<RenderedObject> {
+    fn without_user_data(
+        &self,
+        kind: &str,
+        mut shown: RenderedObject,
+    ) -> ApiResult<RenderedObject> {
         let place = shown
             .meta
             .project
             .as_ref()
             .map_or(AccessScope::System, |it| AccessScope::Project(it.as_str()));
-        if self.may(Vm::KIND, "update", place) || !shown.json.get().contains("\"cloud_init\"") {
+        if self.may(kind, "update", place) || !shown.json.get().contains("\"cloud_init\"") {
             return Ok(shown);
         }
         let mut whole = shown.value()?;
@@ -162,12 +167,13 @@ impl Visibility {
     }
 
     /// Whether the object is the caller's own user, token or grant.
-    fn owns(&self, kind: &str, name: &str, spec: &Value) -> bool {
+    fn owns(&self, kind: TenantKind, name: &str, spec: &Value) -> bool {
         let Some(user) = &self.user else { return false };
         let own = user.uid.to_string();
         match kind {
-            User::KIND => name == user.name.as_str(),
-            _ => spec["user"]["uid"] == own,
+            TenantKind::User => name == user.name.as_str(),
+            TenantKind::Grant | TenantKind::Token => spec["user"]["uid"] == own,
+            TenantKind::Organization | TenantKind::Project => false,
         }
     }
 
@@ -177,9 +183,13 @@ impl Visibility {
         let grants = object::indexed::<Grant>(at, GRANTEE_INDEX, &user.meta.uid.to_string());
         grants.iter().any(|grant| {
             let spec = serde_json::to_value(&grant.spec).unwrap_or_default();
-            self.may(Grant::KIND, "read", scope_of(Grant::KIND, "", &spec))
+            self.may(Grant::KIND, "read", scope_of(TenantKind::Grant, "", &spec))
         })
     }
+}
+
+fn spec_of(json: &str) -> Value {
+    serde_json::from_str::<Head>(json).unwrap_or_default().spec
 }
 
 fn remove(object: &mut Value, field: &str) {
@@ -189,18 +199,20 @@ fn remove(object: &mut Value, field: &str) {
 }
 
 /// The authorization scope of an object.
-fn scope_of<'a>(kind: &str, name: &'a str, spec: &'a Value) -> AccessScope<'a> {
+fn scope_of<'a>(kind: TenantKind, name: &'a str, spec: &'a Value) -> AccessScope<'a> {
     let text = |field: &str| spec[field].as_str();
     match kind {
-        Project::KIND => AccessScope::Project(name),
-        Organization::KIND => AccessScope::Organization(name),
-        User::KIND => text("organization").map_or(AccessScope::System, AccessScope::Organization),
-        Grant::KIND => match (text("project"), text("organization")) {
+        TenantKind::Project => AccessScope::Project(name),
+        TenantKind::Organization => AccessScope::Organization(name),
+        TenantKind::User => {
+            text("organization").map_or(AccessScope::System, AccessScope::Organization)
+        }
+        TenantKind::Grant => match (text("project"), text("organization")) {
             (Some(project), _) => AccessScope::Project(project),
             (None, Some(organization)) => AccessScope::Organization(organization),
             (None, None) => AccessScope::System,
         },
-        _ => AccessScope::System,
+        TenantKind::Token => AccessScope::System,
     }
 }
 
@@ -214,12 +226,15 @@ pub fn authorize_object(
 ) -> ApiResult<()> {
     let at = api.store.snapshot();
     let Some(sight) = Visibility::of(&at, caller) else { return Ok(()) };
-    if matches!(row.kind, Role::KIND | Provider::KIND) && verb != "read" {
+    let descriptor = row.id.descriptor();
+    if matches!(descriptor.write_check, WriteCheck::SystemAdmin) && verb != "read" {
         return shape(caller, &sight);
     }
-    if !Visibility::filters_per_object(row.kind) {
-        return Ok(());
-    }
+    let tenant_kind = match descriptor.visibility {
+        kind::Visibility::ByPermission | kind::Visibility::Everyone => return Ok(()),
+        kind::Visibility::ByTarget => None,
+        kind::Visibility::PerObject(tenant_kind) => Some(tenant_kind),
+    };
     row.ops.check_name(target.name)?;
     let scope = resource::scope_uid(&at, target.project)?;
     let record = at.get(&format!("{}{}", row.ops.prefix(scope), target.name));
@@ -229,14 +244,15 @@ pub fn authorize_object(
         audit::denied(caller, &format!("{}:{verb} on \"{}\"", row.kind, target.name));
     }
     let json = json.ok_or_else(|| Error::not_found(row.kind, target.name))?;
-    let Head { spec } = serde_json::from_str(json).unwrap_or_default();
-    let own_token = row.kind == Token::KIND && sight.owns(row.kind, target.name, &spec);
-    if verb == "read" || own_token || row.kind == Task::KIND {
+    let Some(tenant_kind) = tenant_kind else { return Ok(()) };
+    let spec = spec_of(json);
+    let own_token = tenant_kind == TenantKind::Token && sight.owns(tenant_kind, target.name, &spec);
+    if verb == "read" || own_token {
         return Ok(());
     }
-    let place = scope_of(row.kind, target.name, &spec);
+    let place = scope_of(tenant_kind, target.name, &spec);
     decide(caller, &sight.rights, permission(row.kind, verb)?, place)?;
-    if row.kind != User::KIND {
+    if tenant_kind != TenantKind::User {
         return Ok(());
     }
     let Some(user) = object::get::<User>(&at, None, target.name)? else { return Ok(()) };
@@ -247,8 +263,7 @@ pub fn authorize_object(
     Err(beyond(caller, &format!("user \"{}\" has", user.name)))
 }
 
-/// Only system administrators may change roles and providers: a role may already be granted, and a
-/// provider can assert any identity.
+/// Implements [`WriteCheck::SystemAdmin`].
 fn shape(caller: &Caller, sight: &Visibility) -> ApiResult<()> {
     if sight.rules(AccessScope::System) {
         Ok(())
@@ -263,36 +278,25 @@ pub fn authorize_create(api: &Api, caller: &Caller, row: &Row, draft: &Value) ->
     let Some(sight) = Visibility::of(&at, caller) else { return Ok(()) };
     let name = draft["meta"]["name"].as_str().unwrap_or_default();
     let spec = &draft["spec"];
-    let place = match row.kind {
-        // Test `bridge` rather than `kind`: only bridge networks have it, however `kind` is
-        // encoded.
-        Network::KIND if !spec["bridge"].is_null() => {
-            return decide(
-                caller,
-                &sight.rights,
-                permission(row.kind, "bridge")?,
-                AccessScope::System,
-            );
+    let descriptor = row.id.descriptor();
+    match descriptor.write_check {
+        WriteCheck::SystemAdmin => shape(caller, &sight)?,
+        WriteCheck::OnCreate { permission: verb, applies } if applies(spec) => {
+            decide(caller, &sight.rights, permission(row.kind, verb)?, AccessScope::System)?;
         }
-        Image::KIND if spec["source"].get("url").is_some() => {
-            return decide(
-                caller,
-                &sight.rights,
-                permission(row.kind, "fetch")?,
-                AccessScope::System,
-            );
-        }
-        Role::KIND | Provider::KIND => return shape(caller, &sight),
-        Token::KIND => return issue(api, caller, &sight, spec),
-        Project::KIND => AccessScope::Organization(organization_of(name)),
-        Organization::KIND => AccessScope::System,
-        User::KIND | Grant::KIND => scope_of(row.kind, name, spec),
-        _ => return Ok(()),
+        WriteCheck::OnCreate { .. } | WriteCheck::None => {}
+    }
+    let kind::Visibility::PerObject(tenant_kind) = descriptor.visibility else { return Ok(()) };
+    let place = match tenant_kind {
+        TenantKind::Token => return issue(api, caller, &sight, spec),
+        TenantKind::Project => AccessScope::Organization(organization_of(name)),
+        TenantKind::Organization => AccessScope::System,
+        TenantKind::User | TenantKind::Grant => scope_of(tenant_kind, name, spec),
     };
     decide(caller, &sight.rights, permission(row.kind, "create")?, place)?;
-    match (row.kind, place) {
-        (Grant::KIND, _) => give(api, caller, &sight, spec, place),
-        (User::KIND, AccessScope::Organization(own)) => name_within(&sight, own, name),
+    match (tenant_kind, place) {
+        (TenantKind::Grant, _) => give(api, caller, &sight, spec, place),
+        (TenantKind::User, AccessScope::Organization(own)) => name_within(&sight, own, name),
         _ => Ok(()),
     }
 }

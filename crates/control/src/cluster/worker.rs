@@ -10,9 +10,11 @@
 //! | one node per hardware class | choosing the guest CPU model |
 //!
 //! A worker can write only its own status and that of the objects on it; see [`writes`].
+//! Each kind declares its part of both as [`WorkerRules`].
 
 mod global_objects;
 mod node_view;
+mod rules;
 mod writes;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +23,9 @@ use novacron_store::view::{ViewBuilder, ViewPolicy};
 use novacron_store::{Change, Precondition, Snapshot, Txn};
 
 use global_objects::GlobalObjects;
+pub(crate) use rules::{References, Sections, WorkerRules, Write};
+
+use crate::kind::hooks_of_key;
 
 /// The access rules for workers.
 #[derive(Debug, Clone, Default)]
@@ -62,7 +67,7 @@ impl ViewPolicy for WorkerPolicy {
     }
 }
 
-/// The kind prefix of an object key.
-fn kind(family: &str) -> &str {
-    family.split_once('/').map_or("", |(kind, _)| kind)
+/// The rules for a store key; `None` if workers have no access to it.
+fn rules_of(key: &str) -> Option<&'static WorkerRules> {
+    hooks_of_key(key)?.worker.as_ref()
 }

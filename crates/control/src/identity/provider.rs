@@ -8,13 +8,11 @@ use novacron_model::identity::provider::{
 };
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::{Error, Object, Provider, Result, User};
-use novacron_store::version::SHARING;
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 
 use crate::admission::{
     Admitted, DeleteOptions, Request, Resource, immutable_field, require_unchanged_record,
 };
-use crate::cluster::member::version;
 use crate::index;
 use crate::tenancy::organization;
 
@@ -26,7 +24,6 @@ const LISTED_MAX: usize = 256;
 
 impl Resource for Provider {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        version::require(request.at, SHARING, "an identity provider")?;
         let (mut txn, mut spec) = (Txn::new(), draft.spec);
         let rows = admit(request, &mut txn, &mut spec, None)?;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;

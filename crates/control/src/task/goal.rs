@@ -20,13 +20,13 @@ use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::VolumeState;
 use novacron_model::task::Action;
 use novacron_model::{
-    Code, Error, Image, Kind, Node, Object, Result, Snapshot, Task, Time, Vm, Volume,
+    Code, Error, Image, Kind, KindId, Object, Result, Snapshot, Task, Time, Vm, Volume,
 };
 use novacron_store::{Snapshot as At, object};
 
 use crate::admission::ProjectRef;
-use crate::cluster::maintenance;
 use crate::events::display_ref;
+use crate::kind::hooks;
 use crate::storage::pending_image::{self, SourceState};
 
 mod attachment;
@@ -46,35 +46,50 @@ pub(super) fn evaluate(
     task: &Object<Task>,
     now: Time,
 ) -> Result<Verdict> {
-    Ok(match task.spec.target.kind.as_str() {
-        Node::KIND => maintenance::evaluate(at, task, now)?,
-        Vm::KIND => with::<Vm>(at, home, task, |task, of| vm(at, home, task, of))?,
-        Volume::KIND => with::<Volume>(at, home, task, |task, volume| {
-            if task.spec.action == Action::Detach {
-                return attachment::judge(at, home, task, volume);
-            }
-            if volume.status.location.is_none()
-                && let Ok(SourceState::Failed(error)) = pending_image::of_volume(at, home, volume)
-            {
-                return Verdict::Failed(error);
-            }
-            match task.spec.action {
-                Action::Attach => return attachment::judge(at, home, task, volume),
-                Action::Resize => return grown(task, volume),
-                _ => {}
-            }
-            let error = volume.status.data.as_ref().and_then(|data| data.error.as_ref());
-            made(volume.status.state == VolumeState::Ready, error)
-        })?,
-        Image::KIND => with::<Image>(at, home, task, |_, image| {
-            let error = image.status.content.as_ref().and_then(|content| content.error.as_ref());
-            made(image.status.state == ImageState::Ready, error)
-        })?,
-        Snapshot::KIND => with::<Snapshot>(at, home, task, |_, snapshot| {
-            let error = snapshot.status.data.as_ref().and_then(|data| data.error.as_ref());
-            made(snapshot.status.state == SnapshotState::Ready, error)
-        })?,
-        other => Verdict::Failed(Error::internal(format!("tasks do not support the kind {other}"))),
+    let kind = &task.spec.target.kind;
+    match KindId::from_name(kind).and_then(|kind| hooks(kind).tasks.as_ref()) {
+        Some(tasks) => (tasks.goal)(at, home, task, now),
+        None => {
+            Ok(Verdict::Failed(Error::internal(format!("tasks do not support the kind {kind}"))))
+        }
+    }
+}
+
+pub(crate) fn of_vm(at: &At, home: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
+    with::<Vm>(at, home, task, |task, vm| evaluate_vm(at, home, task, vm))
+}
+
+pub(crate) fn of_volume(at: &At, home: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
+    with::<Volume>(at, home, task, |task, volume| {
+        if task.spec.action == Action::Detach {
+            return attachment::judge(at, home, task, volume);
+        }
+        if volume.status.location.is_none()
+            && let Ok(SourceState::Failed(error)) = pending_image::of_volume(at, home, volume)
+        {
+            return Verdict::Failed(error);
+        }
+        match task.spec.action {
+            Action::Attach => return attachment::judge(at, home, task, volume),
+            Action::Resize => return grown(task, volume),
+            _ => {}
+        }
+        let error = volume.status.data.as_ref().and_then(|data| data.error.as_ref());
+        made(volume.status.state == VolumeState::Ready, error)
+    })
+}
+
+pub(crate) fn of_image(at: &At, home: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
+    with::<Image>(at, home, task, |_, image| {
+        let error = image.status.content.as_ref().and_then(|content| content.error.as_ref());
+        made(image.status.state == ImageState::Ready, error)
+    })
+}
+
+pub(crate) fn of_snapshot(at: &At, home: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
+    with::<Snapshot>(at, home, task, |_, snapshot| {
+        let error = snapshot.status.data.as_ref().and_then(|data| data.error.as_ref());
+        made(snapshot.status.state == SnapshotState::Ready, error)
     })
 }
 
@@ -102,7 +117,7 @@ pub(super) fn noun(action: Action) -> &'static str {
 }
 
 /// Handles the cases common to all target kinds, and calls `goal` for the rest.
-fn with<K: Kind>(
+pub(crate) fn with<K: Kind>(
     at: &At,
     home: &ProjectRef,
     task: &Object<Task>,
@@ -135,7 +150,7 @@ fn with<K: Kind>(
     })
 }
 
-fn made(ready: bool, error: Option<&Error>) -> Verdict {
+pub(crate) fn made(ready: bool, error: Option<&Error>) -> Verdict {
     match (ready, error) {
         (true, _) => Verdict::Done,
         (_, Some(error)) => Verdict::Failed(error.clone()),
@@ -158,7 +173,7 @@ fn grown(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
     Verdict::Failed(Error { message, ..error.clone() }.hint(hint))
 }
 
-fn vm(at: &At, home: &ProjectRef, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
+fn evaluate_vm(at: &At, home: &ProjectRef, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     if task.spec.action == Action::Migrate {
         let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
         return done_if(vm.status.migration.is_none() && epoch >= task.spec.order);

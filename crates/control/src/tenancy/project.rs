@@ -1,12 +1,11 @@
 //! Admission of projects. A project is created with a default network and can be deleted once it is
 //! empty.
 
+use novacron_model::kind::ProjectDeletion;
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::tenancy::quota::QuotaSubject;
 use novacron_model::tenancy::{organization, project};
-use novacron_model::{
-    Error, Kind, Name, Network, Object, Project, ProjectName, Result, Task, network,
-};
+use novacron_model::{Error, KindId, Name, Network, Object, Project, ProjectName, Result, network};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_alive, named};
@@ -66,8 +65,11 @@ impl Resource for Project {
         let mut txn = Txn::new();
         let (key, value) = row(index::PROJECT, &uid);
         txn.preconditions.push(Precondition::NoIndex(key, value));
-        for kind in [Network::KIND, Task::KIND] {
-            let prefix = format!("{kind}/{uid}/");
+        let cascading = KindId::all()
+            .filter(|kind| kind.descriptor().project_deletion == ProjectDeletion::Cascades);
+        // The only remaining network is the default one, which does not block deletion.
+        for kind in cascading.chain([KindId::Network]) {
+            let prefix = format!("{}/{uid}/", kind.name());
             txn.deletes.extend(request.at.scan(&prefix, &prefix).map(|record| record.key.clone()));
         }
         txn.counters.extend(crate::task::forget_all(request.at, uid));

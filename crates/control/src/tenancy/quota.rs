@@ -2,23 +2,21 @@
 //!
 //! [`charge`] inspects the objects that any transaction writes and deletes, and adds the difference
 //! to store counters. Their limits are checked at commit, so concurrent requests cannot exceed a
-//! quota together. To count a new kind, add it to [`amounts`]; the kind's own code needs no change.
+//! quota together. Each kind declares its usage as a [`QuotaUsage`].
 //!
 //! The counter `quota/HOLDER/WHAT` is the usage of a [`QuotaSubject`]. [`recount`] corrects missing
 //! counts, for example in a state written by an earlier version.
 
 use std::collections::BTreeMap;
 
-use novacron_model::identity::token::TokenPurpose;
 use novacron_model::request::Draft;
 use novacron_model::tenancy::project::organization_of;
 use novacron_model::tenancy::quota::{
     Amounts, QuotaResource, QuotaSpec, QuotaStatus, QuotaSubject,
 };
 use novacron_model::{
-    Bytes, Code, Error, Grant, Group, Image, Kind, Level, Meta, Name, Network, Object, ObjectRef,
-    Organization, Project, ProjectName, Quota, Result, Snapshot, Time, Token, User, Vm, Volume,
-    key,
+    Code, Error, Kind, KindId, Level, Meta, Name, Object, ObjectRef, Organization, Project,
+    ProjectName, Quota, Result, Time, User, Vm, key,
 };
 use novacron_store::version::SHARING;
 use novacron_store::{CounterAdd, Key, Precondition, Put, Snapshot as At, Txn, object};
@@ -28,6 +26,7 @@ use serde_json::value::RawValue;
 use crate::admission::{Admitted, Request, Resource, require_unchanged, require_unchanged_record};
 use crate::cluster::member::version;
 use crate::events::{self, CONTROL, EventDraft};
+use crate::kind::{QuotaUsage, hooks};
 
 const COUNTERS: &str = "quota/";
 /// Status section of a quota: since when each soft limit has been exceeded.
@@ -36,60 +35,16 @@ const OVER: &str = "over";
 /// commits.
 const RECOUNTED: &str = "recount/-/quota";
 
-/// Kinds that are counted.
-const KINDS: [&str; 10] = [
-    Vm::KIND,
-    Volume::KIND,
-    Snapshot::KIND,
-    Image::KIND,
-    Network::KIND,
-    Group::KIND,
-    Project::KIND,
-    Token::KIND,
-    User::KIND,
-    Grant::KIND,
-];
+fn is_counted(kind: KindId) -> bool {
+    !matches!(hooks(kind).quota, QuotaUsage::None)
+}
 
 /// The amounts that an object counts against quotas, if any.
-fn amounts(kind: &str, spec: &RawValue) -> Option<Amounts> {
-    #[derive(Deserialize)]
-    struct Machine {
-        cpus: u64,
-        memory: Bytes,
-    }
-    #[derive(Deserialize)]
-    struct Disk {
-        #[serde(default)]
-        size: Bytes,
-    }
-    #[derive(Deserialize)]
-    struct Credential {
-        #[serde(default)]
-        purpose: TokenPurpose,
-    }
-    let one = |what| Some(Amounts::from([(what, 1)]));
-    match kind {
-        Vm::KIND => {
-            let Machine { cpus, memory } = serde_json::from_str(spec.get()).ok()?;
-            let (vms, cpus) = ((QuotaResource::Vms, 1), (QuotaResource::Cpus, cpus));
-            Some(Amounts::from([vms, cpus, (QuotaResource::Memory, memory.0)]))
-        }
-        Volume::KIND => {
-            let Disk { size } = serde_json::from_str(spec.get()).ok()?;
-            Some(Amounts::from([(QuotaResource::Volumes, 1), (QuotaResource::Storage, size.0)]))
-        }
-        Snapshot::KIND => one(QuotaResource::Snapshots),
-        Image::KIND => one(QuotaResource::Images),
-        Network::KIND => one(QuotaResource::Networks),
-        Group::KIND => one(QuotaResource::Groups),
-        Project::KIND => one(QuotaResource::Projects),
-        User::KIND => one(QuotaResource::Users),
-        Grant::KIND => one(QuotaResource::Grants),
-        Token::KIND => {
-            let Credential { purpose } = serde_json::from_str(spec.get()).ok()?;
-            if purpose == TokenPurpose::Api { one(QuotaResource::Tokens) } else { None }
-        }
-        _ => None,
+fn amounts(kind: KindId, owner: &str, spec: &RawValue) -> Option<Amounts> {
+    match hooks(kind).quota {
+        QuotaUsage::None => None,
+        QuotaUsage::One(what) => Some(Amounts::from([(what, 1)])),
+        QuotaUsage::Computed(compute) => compute(owner, spec),
     }
 }
 
@@ -97,7 +52,7 @@ fn amounts(kind: &str, spec: &RawValue) -> Option<Amounts> {
 type Tally = BTreeMap<QuotaSubject, BTreeMap<QuotaResource, i64>>;
 
 /// Adds a record's amounts for each of its holders. Returns whether the record is counted.
-fn tally(tally: &mut Tally, kind: &str, record: &RawValue, sign: i64) -> bool {
+fn tally(tally: &mut Tally, kind: KindId, record: &RawValue, sign: i64) -> bool {
     #[derive(Deserialize)]
     struct Record<'a> {
         meta: Whose,
@@ -105,11 +60,7 @@ fn tally(tally: &mut Tally, kind: &str, record: &RawValue, sign: i64) -> bool {
         spec: &'a RawValue,
     }
     let Ok(Record { meta, spec }) = serde_json::from_str(record.get()) else { return false };
-    let Some(amounts) = amounts(kind, spec) else { return false };
-    // Exempt SSO grants, or one project at its limit would block sign-ins.
-    if kind == Grant::KIND && crate::identity::provider::is_owner(&meta.owner) {
-        return false;
-    }
+    let Some(amounts) = amounts(kind, &meta.owner, spec) else { return false };
     for holder in meta.holders(kind, spec) {
         let held = tally.entry(holder).or_default();
         for (what, amount) in &amounts {
@@ -129,7 +80,7 @@ struct Whose {
 }
 
 impl Whose {
-    fn holders(&self, kind: &str, spec: &RawValue) -> impl Iterator<Item = QuotaSubject> {
+    fn holders(&self, kind: KindId, spec: &RawValue) -> impl Iterator<Item = QuotaSubject> {
         /// The optional scope in the spec of users, grants and tokens, which belong to no project.
         #[derive(Default, Deserialize)]
         struct Place {
@@ -141,7 +92,7 @@ impl Whose {
             project => Place { organization: None, project },
         };
         let inside = project.as_ref().map(ProjectName::as_str);
-        let inside = inside.or_else(|| (kind == Project::KIND).then_some(&*self.name));
+        let inside = inside.or_else(|| (kind == KindId::Project).then_some(&*self.name));
         let organization = organization.or_else(|| Name::new(organization_of(inside?)).ok());
         let holders = [
             Some(QuotaSubject::System),
@@ -160,7 +111,7 @@ pub fn charge(at: &At, txn: &mut Txn, now: Time) -> Result<()> {
     let mut changes = Tally::new();
     let mut bases = Vec::new();
     for (key, after) in written(txn) {
-        let kind = kind_of(&key);
+        let Some(kind) = KindId::of_key(key.as_str()) else { continue };
         if let Some(before) = at.get(key.as_str())
             && tally(&mut changes, kind, &before.value, -1)
         {
@@ -184,16 +135,13 @@ pub fn charge(at: &At, txn: &mut Txn, now: Time) -> Result<()> {
     Ok(())
 }
 
-fn kind_of(key: &Key) -> &str {
-    key.as_str().split('/').next().unwrap_or_default()
-}
-
 /// The objects that a transaction writes, or deletes (`None`).
 fn written(txn: &Txn) -> BTreeMap<Key, Option<&RawValue>> {
-    let is_counted = |key: &Key| key.section().is_none() && KINDS.contains(&kind_of(key));
+    let is_counted_spec =
+        |key: &Key| key.section().is_none() && KindId::of_key(key.as_str()).is_some_and(is_counted);
     let deletes = txn.deletes.iter().map(|key| (key, None));
     let puts = txn.puts.iter().map(|put| (&put.key, Some(&*put.value)));
-    let both = deletes.chain(puts).filter(|(key, _)| is_counted(key));
+    let both = deletes.chain(puts).filter(|(key, _)| is_counted_spec(key));
     both.map(|(key, value)| (key.clone(), value)).collect()
 }
 
@@ -304,7 +252,7 @@ pub(crate) fn limits(at: &At, vm: &Object<Vm>, what: QuotaResource) -> bool {
     let Meta { name, owner, project, .. } = vm.meta.clone();
     let whose = Whose { name, owner, project };
     let mut quotas = whose
-        .holders(Vm::KIND, RawValue::NULL)
+        .holders(KindId::Vm, RawValue::NULL)
         .filter_map(|holder| object::get::<Quota>(at, None, &holder.to_string()).ok()?);
     quotas.any(|quota| quota.spec.hard.contains_key(&what) || quota.spec.soft.contains_key(&what))
 }
@@ -329,8 +277,8 @@ pub(crate) fn recount(at: &At, txn: &mut Txn, now: Time) -> Result<()> {
     let mut missing: BTreeMap<String, i64> =
         at.counters(COUNTERS).map(|(name, counted)| (name.to_owned(), -counted)).collect();
     let mut held = Tally::new();
-    for kind in KINDS {
-        let prefix = format!("{kind}/");
+    for kind in KindId::all().filter(|kind| is_counted(*kind)) {
+        let prefix = format!("{}/", kind.name());
         for record in at.scan(&prefix, &prefix).filter(|record| record.key.section().is_none()) {
             tally(&mut held, kind, &record.value, 1);
         }

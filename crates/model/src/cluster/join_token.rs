@@ -5,6 +5,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::cluster::member::MemberRole;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::units::Time;
@@ -19,6 +23,19 @@ impl Kind for JoinToken {
     const KIND: &'static str = "join-token";
     const PLURAL: &'static str = "join-tokens";
     const SCOPE: Scope = Scope::Cluster;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::JoinToken,
+        display_name: "join token",
+        allows: Allows { create: true, update: false, delete: true },
+        verbs: &[],
+        // Operators run the cluster, but cannot admit nodes.
+        rbac: Rbac { admin_only: &["create", "delete"], ..Rbac::of(Area::Infrastructure) },
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = JoinTokenSpec;
     type Status = JoinTokenStatus;
 }

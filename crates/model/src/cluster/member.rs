@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::error::{Error, Result};
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    VerbResponse, Visibility, WriteCheck,
+};
 use crate::meta::{Kind, Scope};
 use crate::units::Time;
 
@@ -17,9 +21,26 @@ impl Kind for Member {
     const KIND: &'static str = "member";
     const PLURAL: &'static str = "members";
     const SCOPE: Scope = Scope::Cluster;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Member,
+        display_name: "member",
+        allows: Allows { create: false, update: true, delete: true },
+        verbs: VERBS,
+        rbac: Rbac::of(Area::Infrastructure),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = MemberSpec;
     type Status = MemberStatus;
 }
+
+const VERBS: &[Verb] = &[
+    Verb::new("promote", "Makes the member a permanent voter.", None, VerbResponse::Object),
+    Verb::new("demote", "Makes the member a non-voter.", None, VerbResponse::Object),
+];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberSpec {

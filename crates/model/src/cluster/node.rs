@@ -6,8 +6,13 @@ use uuid::Uuid;
 
 use crate::compute::cpu_set::CpuSet;
 use crate::compute::vm::{Cpu, StopOptions};
+use crate::kind::{
+    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    VerbResponse, Visibility, WriteCheck,
+};
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
+use crate::request::{DrainRequest, StopRequest};
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +22,18 @@ impl Kind for Node {
     const KIND: &'static str = "node";
     const PLURAL: &'static str = "nodes";
     const SCOPE: Scope = Scope::Cluster;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Node,
+        display_name: "node",
+        allows: Allows { create: false, update: true, delete: false },
+        verbs: VERBS,
+        rbac: Rbac::of(Area::Infrastructure),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = NodeSpec;
     type Status = NodeStatus;
 
@@ -32,6 +49,39 @@ impl Kind for Node {
         };
     }
 }
+
+const VERBS: &[Verb] = &[
+    Verb::new(
+        "stop-guests",
+        "Shuts down all guests until the next host boot, without changing their desired state.",
+        Some(Body::optional::<StopRequest>()),
+        VerbResponse::Object,
+    ),
+    Verb::new(
+        "start-guests",
+        "Starts the guests that `stop-guests` stopped.",
+        None,
+        VerbResponse::Object,
+    ),
+    Verb::new(
+        "drain",
+        "Migrates all VMs to other nodes and puts the node into maintenance.",
+        Some(Body::optional::<DrainRequest>()),
+        VerbResponse::Task,
+    ),
+    Verb::new(
+        "restore",
+        "Ends maintenance and migrates the drained VMs back.",
+        None,
+        VerbResponse::Task,
+    ),
+    Verb::new(
+        "fence",
+        "Confirms that a lost node is powered off, so that its VMs can start elsewhere.",
+        None,
+        VerbResponse::Object,
+    ),
+];
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeSpec {

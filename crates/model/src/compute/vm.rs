@@ -18,8 +18,15 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::kind::{
+    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    VerbResponse, Visibility, WriteCheck,
+};
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
+use crate::request::{
+    AttachRequest, CloneRequest, DetachRequest, MigrateRequest, RestoreRequest, StopRequest,
+};
 use crate::storage::catalogue::ImageName;
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
@@ -55,6 +62,22 @@ impl Kind for Vm {
     const KIND: &'static str = "vm";
     const PLURAL: &'static str = "vms";
     const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Vm,
+        display_name: "VM",
+        allows: Allows::ALL,
+        verbs: VERBS,
+        rbac: Rbac {
+            extra: &["exec", "files", "console", "export"],
+            system_only: &["migrate"],
+            ..Rbac::of(Area::Workloads)
+        },
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::CloudInit,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Blocks,
+        agent: AgentWork::VmActor,
+    };
     type Spec = VmSpec;
     type Status = VmStatus;
 
@@ -75,6 +98,61 @@ impl Kind for Vm {
         };
     }
 }
+
+const VERBS: &[Verb] = &[
+    Verb::new("start", "Starts the VM.", None, VerbResponse::Task),
+    Verb::new(
+        "stop",
+        "Asks the guest to shut down.",
+        Some(Body::optional::<StopRequest>()),
+        VerbResponse::Task,
+    ),
+    Verb::new(
+        "restart",
+        "Stops and starts the VM.",
+        Some(Body::optional::<StopRequest>()),
+        VerbResponse::Task,
+    ),
+    Verb::new("reset", "Presses the reset button.", None, VerbResponse::Task),
+    Verb::new("pause", "Pauses the guest's CPUs.", None, VerbResponse::Task),
+    Verb::new("resume", "Resumes a paused guest.", None, VerbResponse::Task),
+    Verb::new(
+        "revert",
+        "Discards the changes that are pending a restart.",
+        None,
+        VerbResponse::Object,
+    ),
+    Verb::new(
+        "restore",
+        "Restores a snapshot.",
+        Some(Body::required::<RestoreRequest>()),
+        VerbResponse::Task,
+    ),
+    Verb::new(
+        "clone",
+        "Clones the VM, with copies of its disks.",
+        Some(Body::required::<CloneRequest>()),
+        VerbResponse::Task,
+    ),
+    Verb::new(
+        "migrate",
+        "Migrates the VM to another node, live if it is running.",
+        Some(Body::optional::<MigrateRequest>()),
+        VerbResponse::Task,
+    ),
+    Verb::new(
+        "attach",
+        "Attaches a volume.",
+        Some(Body::required::<AttachRequest>()),
+        VerbResponse::Task,
+    ),
+    Verb::new(
+        "detach",
+        "Detaches a volume.",
+        Some(Body::required::<DetachRequest>()),
+        VerbResponse::Task,
+    ),
+];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VmSpec {

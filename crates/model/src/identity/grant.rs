@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::identity::user::UserRef;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, TenantKind,
+    Visibility, WriteCheck,
+};
 use crate::meta::{Kind, NameRule, Scope};
 use crate::name::Name;
 use crate::tenancy::project::ProjectName;
@@ -23,6 +27,18 @@ impl Kind for Grant {
     const SCOPE: Scope = Scope::Cluster;
     // User-chosen names would leak one tenant's grants to another.
     const NAMES: NameRule = NameRule::Uid;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Grant,
+        display_name: "grant",
+        allows: Allows { create: true, update: false, delete: true },
+        verbs: &[],
+        rbac: Rbac::of(Area::Tenancy),
+        visibility: Visibility::PerObject(TenantKind::Grant),
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = GrantSpec;
     type Status = GrantStatus;
 }

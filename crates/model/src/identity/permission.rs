@@ -1,87 +1,99 @@
-//! The RBAC permissions that exist: verbs on resource kinds.
+//! The RBAC permissions: verbs on resource kinds, derived from the kinds' descriptors.
 
-/// A resource kind and its verbs.
-pub struct Permitted {
-    pub kind: &'static str,
-    pub area: Area,
-    pub verbs: &'static [&'static str],
-}
-
-/// A group of kinds that the built-in roles treat alike.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Area {
-    /// Resources inside projects.
-    Workloads,
-    /// Organizations, projects, users and their access.
-    Tenancy,
-    /// Nodes, pools and other resources that all tenants share.
-    Infrastructure,
-}
-
-const CRUD: &[&str] = &["read", "create", "update", "delete"];
-
-/// All permissions. Their order is not stored anywhere, so entries can be inserted freely.
-pub const ALL: [Permitted; 23] = [
-    permitted("vm", Area::Workloads, VM),
-    permitted("volume", Area::Workloads, &["read", "create", "update", "delete", "export"]),
-    // `fetch`: make a node download it from a URL.
-    permitted("image", Area::Workloads, &["read", "create", "update", "delete", "fetch"]),
-    // `bridge`: attach it to a host bridge.
-    permitted("network", Area::Workloads, &["read", "create", "update", "delete", "bridge"]),
-    permitted("snapshot", Area::Workloads, CRUD),
-    permitted("group", Area::Workloads, CRUD),
-    permitted("task", Area::Workloads, &["read", "delete", "cancel"]),
-    permitted("event", Area::Workloads, &["read"]),
-    permitted("history", Area::Tenancy, &["read"]),
-    permitted("organization", Area::Tenancy, CRUD),
-    permitted("project", Area::Tenancy, CRUD),
-    permitted("user", Area::Tenancy, USER),
-    permitted("role", Area::Tenancy, CRUD),
-    permitted("grant", Area::Tenancy, &["read", "create", "delete"]),
-    permitted("token", Area::Tenancy, CRUD),
-    permitted("provider", Area::Tenancy, CRUD),
-    permitted("node", Area::Infrastructure, NODE),
-    permitted("member", Area::Infrastructure, &["read", "update", "delete", "promote", "demote"]),
-    permitted("join-token", Area::Infrastructure, &["read", "create", "delete"]),
-    permitted("pool", Area::Infrastructure, CRUD),
-    permitted("quota", Area::Infrastructure, CRUD),
-    permitted("cluster", Area::Infrastructure, &["read", "balance", "activate"]),
-    permitted("system", Area::Infrastructure, &["backup", "rotate-key", "metrics"]),
-];
-
-const VM: &[&str] = &[
-    "read", "create", "update", "delete", "start", "stop", "restart", "reset", "pause", "resume",
-    "revert", "restore", "clone", "migrate", "attach", "detach", "exec", "files", "console",
-    "export",
-];
-const USER: &[&str] = &["read", "create", "update", "delete", "reset-password", "unlock"];
-const NODE: &[&str] =
-    &["read", "update", "stop-guests", "start-guests", "drain", "restore", "fence"];
+use crate::kind::{Allows, Area, KindId, Rbac};
 
 /// The built-in roles, from most to least privileged.
 pub const ROLES: [&str; 4] = ["admin", "operator", "member", "viewer"];
 
+/// The subjects of permissions that are not resource kinds. They have only their `extra` verbs.
+const NON_RESOURCES: &[(&str, Rbac)] = &[
+    ("event", Rbac { extra: &["read"], ..Rbac::of(Area::Workloads) }),
+    ("history", Rbac { extra: &["read"], ..Rbac::of(Area::Tenancy) }),
+    ("cluster", Rbac { extra: &["read", "balance", "activate"], ..Rbac::of(Area::Infrastructure) }),
+    (
+        "system",
+        Rbac {
+            extra: &["backup", "rotate-key", "metrics"],
+            admin_only: &["backup", "rotate-key"],
+            ..Rbac::of(Area::Infrastructure)
+        },
+    ),
+];
+
 /// The number of permissions.
 pub const COUNT: usize = {
     let (mut count, mut index) = (0, 0);
-    while index < ALL.len() {
-        count += ALL[index].verbs.len();
+    while index < KindId::ALL.len() {
+        let descriptor = KindId::ALL[index].descriptor();
+        let Allows { create, update, delete } = descriptor.allows;
+        count += 1 + create as usize + update as usize + delete as usize;
+        count += descriptor.verbs.len() + descriptor.rbac.extra.len();
+        index += 1;
+    }
+    index = 0;
+    while index < NON_RESOURCES.len() {
+        count += NON_RESOURCES[index].1.extra.len();
         index += 1;
     }
     count
 };
 
-const fn permitted(kind: &'static str, area: Area, verbs: &'static [&'static str]) -> Permitted {
-    Permitted { kind, area, verbs }
+/// Every permission as (kind, verb, the kind's rules). The order is fixed but not stored anywhere.
+pub fn with_rules() -> impl Iterator<Item = (&'static str, &'static str, &'static Rbac)> {
+    let resources = KindId::all()
+        .flat_map(|kind| verbs(kind).map(move |verb| (kind.name(), verb, &kind.descriptor().rbac)));
+    let others = NON_RESOURCES
+        .iter()
+        .flat_map(|(name, rbac)| rbac.extra.iter().map(move |verb| (*name, *verb, rbac)));
+    resources.chain(others)
 }
 
-/// Every permission as (kind, verb), always in the same order.
+/// Every permission as (kind, verb), in the order of [`with_rules`].
 pub fn each() -> impl Iterator<Item = (&'static str, &'static str)> {
-    ALL.iter().flat_map(|each| each.verbs.iter().map(|verb| (each.kind, *verb)))
+    with_rules().map(|(kind, verb, _)| (kind, verb))
 }
 
-/// Whether a text such as `vm:start`, `vm:*` or `*:read` matches a permission.
-pub fn means(text: &str, kind: &str, verb: &str) -> bool {
-    let is = |part: &str, word: &str| part == "*" || part == word;
-    text.split_once(':').is_some_and(|(of, what)| is(of, kind) && is(what, verb))
+fn verbs(kind: KindId) -> impl Iterator<Item = &'static str> {
+    let descriptor = kind.descriptor();
+    let Allows { create, update, delete } = descriptor.allows;
+    [("read", true), ("create", create), ("update", update), ("delete", delete)]
+        .into_iter()
+        .filter_map(|(operation, allowed)| allowed.then_some(operation))
+        .chain(descriptor.verbs.iter().map(|verb| verb.name))
+        .chain(descriptor.rbac.extra.iter().copied())
+}
+
+/// Whether a pattern such as `vm:start`, `vm:*` or `*:read` matches a permission.
+pub fn means(pattern: &str, kind: &str, verb: &str) -> bool {
+    let matches = |part: &str, name: &str| part == "*" || part == name;
+    pattern.split_once(':').is_some_and(|(left, right)| matches(left, kind) && matches(right, verb))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::kind::WriteCheck;
+
+    #[test]
+    fn permissions_are_distinct_and_counted() {
+        assert_eq!(each().count(), COUNT);
+        assert_eq!(each().collect::<BTreeSet<_>>().len(), COUNT);
+    }
+
+    #[test]
+    fn rules_name_only_existing_permissions() {
+        let all: BTreeSet<_> = each().collect();
+        for (kind, _, rbac) in with_rules() {
+            for verb in rbac.system_only.iter().chain(rbac.admin_only) {
+                assert!(all.contains(&(kind, *verb)), "{kind}:{verb}");
+            }
+        }
+        for kind in KindId::all() {
+            if let WriteCheck::OnCreate { permission, .. } = kind.descriptor().write_check {
+                assert!(all.contains(&(kind.name(), permission)), "{kind:?}: {permission}");
+            }
+        }
+    }
 }

@@ -3,6 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
 use crate::meta::{Kind, Scope};
 use crate::name::Name;
 use crate::secret::Secret;
@@ -24,6 +28,22 @@ impl Kind for Provider {
     const KIND: &'static str = "provider";
     const PLURAL: &'static str = "providers";
     const SCOPE: Scope = Scope::Cluster;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Provider,
+        display_name: "provider",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac {
+            system_only: &["read", "create", "update", "delete"],
+            ..Rbac::of(Area::Tenancy)
+        },
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        // A provider can assert any identity.
+        write_check: WriteCheck::SystemAdmin,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = ProviderSpec;
     type Status = ProviderStatus;
 }

@@ -3,6 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
 use crate::meta::{Kind, Scope};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,6 +16,19 @@ impl Kind for Role {
     const KIND: &'static str = "role";
     const PLURAL: &'static str = "roles";
     const SCOPE: Scope = Scope::Cluster;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Role,
+        display_name: "role",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac::of(Area::Tenancy),
+        visibility: Visibility::Everyone,
+        redaction: Redaction::Shared(|_| {}),
+        // A role may already be granted, anywhere.
+        write_check: WriteCheck::SystemAdmin,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = RoleSpec;
     type Status = RoleStatus;
 }

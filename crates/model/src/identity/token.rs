@@ -5,6 +5,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::identity::user::UserRef;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, TenantKind,
+    Visibility, WriteCheck,
+};
 use crate::meta::{Kind, NameRule, Scope};
 use crate::name::Name;
 use crate::tenancy::project::ProjectName;
@@ -21,6 +25,21 @@ impl Kind for Token {
     const PLURAL: &'static str = "tokens";
     const SCOPE: Scope = Scope::Cluster;
     const NAMES: NameRule = NameRule::Kept;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Token,
+        display_name: "token",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac {
+            system_only: &["read", "create", "update", "delete"],
+            ..Rbac::of(Area::Tenancy)
+        },
+        visibility: Visibility::PerObject(TenantKind::Token),
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = TokenSpec;
     type Status = TokenStatus;
 }

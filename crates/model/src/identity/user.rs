@@ -8,6 +8,11 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::identity::provider::Identity;
+use crate::identity::session::ResetPassword;
+use crate::kind::{
+    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction,
+    TenantKind, Verb, VerbResponse, Visibility, WriteCheck,
+};
 use crate::meta::{Kind, Scope};
 use crate::name::Name;
 use crate::units::Time;
@@ -19,9 +24,31 @@ impl Kind for User {
     const KIND: &'static str = "user";
     const PLURAL: &'static str = "users";
     const SCOPE: Scope = Scope::Cluster;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::User,
+        display_name: "user",
+        allows: Allows::ALL,
+        verbs: VERBS,
+        rbac: Rbac::of(Area::Tenancy),
+        visibility: Visibility::PerObject(TenantKind::User),
+        redaction: Redaction::UserDetails,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = UserSpec;
     type Status = UserStatus;
 }
+
+const VERBS: &[Verb] = &[
+    Verb::new(
+        "reset-password",
+        "Removes the user's password, ends their sessions, and returns a link to set a new one.",
+        Some(Body::optional::<ResetPassword>()),
+        VerbResponse::Link,
+    ),
+    Verb::new("unlock", "Clears the user's sign-in lockout.", None, VerbResponse::Object),
+];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UserSpec {

@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::error::Error;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::storage::volume::Location;
@@ -20,6 +24,22 @@ impl Kind for Image {
     const KIND: &'static str = "image";
     const PLURAL: &'static str = "images";
     const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Image,
+        display_name: "image",
+        allows: Allows::ALL,
+        verbs: &[],
+        // `fetch`: make a node download it from a URL, over the nodes' network.
+        rbac: Rbac { extra: &["fetch"], system_only: &["fetch"], ..Rbac::of(Area::Workloads) },
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::OnCreate {
+            permission: "fetch",
+            applies: |spec| spec["source"].get("url").is_some(),
+        },
+        project_deletion: ProjectDeletion::Blocks,
+        agent: AgentWork::ImageActor,
+    };
     type Spec = ImageSpec;
     type Status = ImageStatus;
 

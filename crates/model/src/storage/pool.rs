@@ -3,6 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::units::Bytes;
@@ -20,6 +24,23 @@ impl Kind for Pool {
     const KIND: &'static str = "pool";
     const PLURAL: &'static str = "pools";
     const SCOPE: Scope = Scope::Cluster;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Pool,
+        display_name: "pool",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac::of(Area::Infrastructure),
+        visibility: Visibility::Everyone,
+        redaction: Redaction::Shared(|pool| {
+            // Keep only the fields that a tenant needs to choose a pool.
+            pool["spec"] = serde_json::json!({ "kind": pool["spec"]["kind"] });
+            let state = &pool["status"]["state"];
+            pool["status"] = serde_json::json!({ "state": state, "usage": null, "nodes": [] });
+        }),
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = PoolSpec;
     type Status = PoolStatus;
 

@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::error::Error;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
 use crate::meta::{Kind, Meta, NameRule, ObjectRef, Scope};
 use crate::name::Name;
 use crate::units::{Bytes, Time};
@@ -16,6 +20,18 @@ impl Kind for Snapshot {
     const PLURAL: &'static str = "snapshots";
     const SCOPE: Scope = Scope::Project;
     const NAMES: NameRule = NameRule::Owned;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Snapshot,
+        display_name: "snapshot",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac::of(Area::Workloads),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Blocks,
+        agent: AgentWork::VmSnapshot,
+    };
     type Spec = SnapshotSpec;
     type Status = SnapshotStatus;
 

@@ -5,6 +5,10 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::error::Error;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::storage::catalogue::ImageName;
@@ -17,6 +21,18 @@ impl Kind for Volume {
     const KIND: &'static str = "volume";
     const PLURAL: &'static str = "volumes";
     const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Volume,
+        display_name: "volume",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac { extra: &["export"], ..Rbac::of(Area::Workloads) },
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Blocks,
+        agent: AgentWork::VolumeActor,
+    };
     type Spec = VolumeSpec;
     type Status = VolumeStatus;
 

@@ -3,6 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, TenantKind,
+    Visibility, WriteCheck,
+};
 use crate::meta::{Kind, Scope};
 
 /// The built-in organization. Names of its projects have no organization prefix.
@@ -15,6 +19,18 @@ impl Kind for Organization {
     const KIND: &'static str = "organization";
     const PLURAL: &'static str = "organizations";
     const SCOPE: Scope = Scope::Cluster;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Organization,
+        display_name: "organization",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac::of(Area::Tenancy),
+        visibility: Visibility::PerObject(TenantKind::Organization),
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = OrganizationSpec;
     type Status = OrganizationStatus;
 }

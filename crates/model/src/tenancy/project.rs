@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::error::{Error, Result};
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, TenantKind,
+    Visibility, WriteCheck,
+};
 use crate::meta::{Kind, NameRule, Scope};
 use crate::name::Name;
 use crate::tenancy::organization;
@@ -23,6 +27,18 @@ impl Kind for Project {
     const PLURAL: &'static str = "projects";
     const SCOPE: Scope = Scope::Cluster;
     const NAMES: NameRule = NameRule::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Project,
+        display_name: "project",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac::of(Area::Tenancy),
+        visibility: Visibility::PerObject(TenantKind::Project),
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = ProjectSpec;
     type Status = ProjectStatus;
 }

@@ -9,6 +9,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::error::{Code, Error, Result};
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
 use crate::meta::{Kind, NameRule, Scope};
 use crate::name::Name;
 use crate::tenancy::project::ProjectName;
@@ -22,6 +26,18 @@ impl Kind for Quota {
     const PLURAL: &'static str = "quotas";
     const SCOPE: Scope = Scope::Cluster;
     const NAMES: NameRule = NameRule::Holder;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Quota,
+        display_name: "quota",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac::of(Area::Infrastructure),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
     type Spec = QuotaSpec;
     type Status = QuotaStatus;
 }

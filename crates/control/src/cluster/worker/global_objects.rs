@@ -2,22 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use novacron_model::network::NetworkKind;
-use novacron_model::{Kind, Member, Network, Node, Pool, key};
-use novacron_store::{Change, Key, Record, Snapshot, object};
+use novacron_model::{KindId, Node, key};
+use novacron_store::{Change, Key, Record, Snapshot};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::kind;
+use super::rules_of;
+use crate::kind::hooks;
 use crate::storage::storage_placement::is_witness;
 
 /// The keys of the global objects.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct GlobalObjects {
-    /// Members with a replica, which serve requests, and awaited members, which block VM starts.
-    pub members: BTreeSet<Key>,
-    pub pools: BTreeSet<Key>,
-    pub bridges: BTreeSet<Key>,
+    /// The objects that their kind selects as global.
+    pub objects: BTreeSet<Key>,
     /// One node per hardware class.
     pub nodes: BTreeMap<HardwareClass, Key>,
 }
@@ -28,24 +26,19 @@ pub(super) type HardwareClass = String;
 impl GlobalObjects {
     pub fn of(at: &Snapshot) -> Self {
         let mut commons = Self::default();
-        for prefix in [key::prefix::<Member>(None), key::prefix::<Pool>(None)] {
-            for (family, records) in object_keys(at, &prefix) {
-                if kind(&prefix) == Pool::KIND {
-                    commons.pools.insert(family);
-                } else if is_asked(&records) {
-                    commons.members.insert(family);
-                }
-            }
+        for kind in KindId::all() {
+            let rules = hooks(kind).worker.as_ref();
+            let Some(is_global) = rules.and_then(|rules| rules.global) else { continue };
+            let objects = object_keys(at, &key::prefix_of(kind.name(), kind.info().scope, None));
+            let selected = objects.into_iter().filter(|(_, records)| is_global(records));
+            commons.objects.extend(selected.map(|(family, _)| family));
         }
-        let networks = object_keys(at, &key::prefix::<Network>(None)).into_iter();
-        let bridges = networks.filter(|(_, records)| is_bridge(records));
-        commons.bridges = bridges.map(|(family, _)| family).collect();
         for (family, records) in object_keys(at, &key::prefix::<Node>(None)) {
             let name = family.as_str().rsplit('/').next().unwrap_or_default();
-            if let Some(make) = make(&records)
+            if let Some(class) = hardware_class(&records)
                 && !is_witness(at, name)
             {
-                commons.nodes.entry(make).or_insert(family);
+                commons.nodes.entry(class).or_insert(family);
             }
         }
         commons
@@ -58,22 +51,21 @@ impl GlobalObjects {
             Change::Gone { family, .. } => (family, Vec::new()),
             Change::Entry { .. } => return false,
         };
-        match kind(family.as_str()) {
-            Member::KIND => is_asked(&records) != self.members.contains(family),
-            Pool::KIND => records.is_empty() == self.pools.contains(family),
-            Network::KIND => is_bridge(&records) != self.bridges.contains(family),
-            Node::KIND => {
-                let make = make(&records);
-                let shown = |(known, node): (&HardwareClass, &Key)| {
-                    node == family && make.as_ref() != Some(known)
-                };
-                // The first node by name represents its class, so all replicas choose the same one.
-                let is_first =
-                    |make: &HardwareClass| self.nodes.get(make).is_none_or(|first| family < first);
-                make.as_ref().is_some_and(is_first) || self.nodes.iter().any(shown)
-            }
-            _ => false,
+        if let Some(is_global) = rules_of(family.as_str()).and_then(|rules| rules.global)
+            && (!records.is_empty() && is_global(&records)) != self.objects.contains(family)
+        {
+            return true;
         }
+        if KindId::of_key(family.as_str()) != Some(KindId::Node) {
+            return false;
+        }
+        let class = hardware_class(&records);
+        let left_class =
+            |(known, node): (&HardwareClass, &Key)| node == family && class.as_ref() != Some(known);
+        // The first node by name represents its class, so all replicas choose the same one.
+        let is_first =
+            |class: &HardwareClass| self.nodes.get(class).is_none_or(|first| family < first);
+        class.as_ref().is_some_and(is_first) || self.nodes.iter().any(left_class)
     }
 }
 
@@ -90,19 +82,8 @@ fn object_keys<'a>(at: &'a Snapshot, prefix: &str) -> Vec<(Key, Vec<&'a Record>)
     families
 }
 
-fn is_asked(records: &[&Record]) -> bool {
-    let member = object::assemble::<Member>(records).ok().flatten();
-    member.is_some_and(|member| member.spec.replica || member.status.awaited.is_some())
-}
-
-fn is_bridge(records: &[&Record]) -> bool {
-    let own: Vec<&Record> = records.iter().copied().take(1).collect();
-    let network = object::assemble::<Network>(&own).ok().flatten();
-    network.is_some_and(|network| network.spec.kind == NetworkKind::Bridge)
-}
-
 /// The hardware class of a node; `None` until it has reported.
-fn make(records: &[&Record]) -> Option<HardwareClass> {
+fn hardware_class(records: &[&Record]) -> Option<HardwareClass> {
     #[derive(Deserialize)]
     struct Report<'a> {
         #[serde(borrow)]

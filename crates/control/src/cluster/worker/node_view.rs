@@ -2,20 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use novacron_model::compute::vm::{Disk, Nic};
-use novacron_model::storage::catalogue::ImageName;
-use novacron_model::storage::pool;
-use novacron_model::{
-    Image, Kind, Member, Name, Network, Node, Object, Pool, Project, Snapshot as VmSnapshot, Vm,
-    Volume, key, network,
-};
+use novacron_model::{Member, Node, Vm, key};
 use novacron_store::view::{NodeView, ViewBuilder};
-use novacron_store::{Key, Record, Revision, Snapshot, object};
+use novacron_store::{Key, Record, Revision, Snapshot};
 use serde::Deserialize;
 use uuid::Uuid;
 
-use super::{WorkerPolicy, kind};
-use crate::index::{self, Row, row};
+use super::{References, Sections, WorkerPolicy, rules_of};
+use crate::index::{self, row};
 
 pub(super) struct NodeViewBuilder {
     rights: WorkerPolicy,
@@ -28,14 +22,11 @@ pub(super) struct NodeViewBuilder {
     named: BTreeMap<Key, Named>,
 }
 
-/// The references of one object.
-#[derive(Debug, Default)]
+/// The cached references of one object.
 struct Named {
     /// The object's highest revision and record count, for cache validation.
     stamp: (Revision, usize),
-    families: Vec<Key>,
-    /// Objects with one of these index rows are visible together with this object.
-    rows: Vec<Row>,
+    references: References,
 }
 
 impl NodeViewBuilder {
@@ -72,28 +63,19 @@ impl ViewBuilder for NodeViewBuilder {
             let known =
                 self.named.remove(&family).filter(|known| known.stamp == stamp(at, &family));
             let known = known.unwrap_or_else(|| Named::by(at, &family));
-            for (name, value) in &known.rows {
+            for (name, value) in &known.references.rows {
                 sight.watch_index(name, value);
                 for each in at.indexed(name, value, "") {
                     self.add_object(at, &mut sight, each.as_str());
-                    // Tasks wait on the snapshot itself, not on its VM.
-                    if kind(each.as_str()) == VmSnapshot::KIND {
+                    if rules_of(each.as_str()).is_some_and(|rules| rules.follow_from_index) {
                         open.push(each);
                     }
                 }
             }
-            for each in &known.families {
+            for each in &known.references.objects {
                 self.add_object(at, &mut sight, each.as_str());
             }
-            // Follow volumes to their backing images, even for a disk that is still migrating here,
-            // and images to the nodes that can serve them.
-            let of_vm = kind(family.as_str()) == Vm::KIND;
-            let followed = |each: &&Key| match kind(each.as_str()) {
-                Image::KIND => true,
-                Volume::KIND => of_vm,
-                _ => false,
-            };
-            open.extend(known.families.iter().filter(followed).cloned());
+            open.extend(known.references.followed.iter().cloned());
             named.insert(family, known);
         }
         self.named = named;
@@ -104,10 +86,7 @@ impl ViewBuilder for NodeViewBuilder {
 impl NodeViewBuilder {
     fn add_global_objects(&self, at: &Snapshot, sight: &mut NodeView) {
         let commons = self.rights.global_objects();
-        for member in &commons.members {
-            sight.add_object(at, member.as_str());
-        }
-        for family in commons.pools.iter().chain(&commons.bridges) {
+        for family in &commons.objects {
             self.add_object(at, sight, family.as_str());
         }
         for family in commons.nodes.values() {
@@ -118,27 +97,17 @@ impl NodeViewBuilder {
 
     /// Adds an object to the view. For per-node status sections, a worker receives only its own.
     fn add_object(&self, at: &Snapshot, sight: &mut NodeView, family: &str) {
-        let words = match kind(family) {
-            Pool::KIND => pool::NODES,
-            Network::KIND => network::NODES,
-            _ => return sight.add_object(at, family),
-        };
-        sight.add_record(at, family);
-        sight.add_record(at, &key::section(family, &format!("{words}/{}", self.node)));
-        if words == pool::NODES {
-            see_founder(at, sight, family);
+        match rules_of(family).map(|rules| &rules.sections) {
+            None => {}
+            Some(Sections::All) => sight.add_object(at, family),
+            Some(Sections::PerNode { list, shared }) => {
+                sight.add_record(at, family);
+                sight.add_record(at, &key::section(family, &format!("{list}/{}", self.node)));
+                if let Some(add_shared) = shared {
+                    add_shared(at, sight, family);
+                }
+            }
         }
-    }
-}
-
-/// Adds the pool's founder and its node. While that node exists, no other may write the pool's
-/// marker.
-fn see_founder(at: &Snapshot, sight: &mut NodeView, pool: &str) {
-    let section = key::section(pool, "founder");
-    sight.add_record(at, &section);
-    let founder = at.get(&section).map(|record| serde_json::from_str(record.value.get()));
-    if let Some(Ok(pool::Founder { node, .. })) = founder {
-        sight.add_record(at, &key::object::<Node>(None, node.as_str()));
     }
 }
 
@@ -150,76 +119,13 @@ fn stamp(at: &Snapshot, family: &Key) -> (Revision, usize) {
 impl Named {
     fn by(at: &Snapshot, family: &Key) -> Self {
         let name = family.as_str();
-        let home = name.split('/').nth(1).and_then(|project| Uuid::parse_str(project).ok());
-        let mut named = Self { stamp: stamp(at, family), ..Self::default() };
-        named.rows.push(row(index::WAITS_ON, name));
-        match kind(name) {
-            Vm::KIND => named.by_vm(home, object::by_key(at, name).ok().flatten()),
-            Volume::KIND => named.by_volume(home, object::by_key(at, name).ok().flatten()),
-            Image::KIND => named.by_image(object::by_key(at, name).ok().flatten()),
-            _ => {}
+        let project = name.split('/').nth(1).and_then(|project| Uuid::parse_str(project).ok());
+        let mut references = References { project, ..References::default() };
+        references.add_indexed(row(index::WAITS_ON, name));
+        if let Some(collect) = rules_of(name).and_then(|rules| rules.references) {
+            collect(at, name, &mut references);
         }
-        named
-    }
-
-    fn add<K: Kind>(&mut self, home: Option<Uuid>, name: &str) {
-        self.families.push(Key::from(key::object::<K>(home, name)));
-    }
-
-    fn add_project<K: Kind>(&mut self, object: &Object<K>) {
-        if let Some(project) = &object.meta.project {
-            self.add::<Project>(None, project.as_str());
-        }
-    }
-
-    /// Adds the references of both the running guest and the spec.
-    fn by_vm(&mut self, home: Option<Uuid>, vm: Option<Object<Vm>>) {
-        let Some(vm) = vm else { return };
-        self.add_project(&vm);
-        self.rows.push(row(index::VM, &vm.meta.uid));
-        let spec = &vm.spec;
-        let has = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
-        let disks = spec.disks.iter().chain(has.into_iter().flat_map(|has| &has.disks));
-        let volumes = disks.filter_map(|disk: &Disk| disk.volume.as_ref());
-        volumes.for_each(|volume| self.add::<Volume>(home, volume.as_str()));
-        let drives = spec.cdroms.iter().chain(has.into_iter().flat_map(|has| &has.cdroms));
-        let media = drives.filter_map(|drive| Some(drive.image.as_ref()?.as_str()));
-        let images = spec.image.iter().map(ImageName::as_str).chain(media);
-        images.for_each(|image| self.add::<Image>(home, image));
-        let nics = spec.nics.iter().flatten().chain(has.into_iter().flat_map(|has| &has.nics));
-        let networks = nics.filter_map(|nic: &Nic| nic.network.as_ref()).map(Name::as_str);
-        networks.chain([network::DEFAULT]).for_each(|network| self.add::<Network>(home, network));
-        if let Some(migration) = &vm.status.migration {
-            for node in [&migration.from, &migration.to] {
-                self.add::<Member>(None, node.as_str());
-            }
-        }
-    }
-
-    fn by_volume(&mut self, home: Option<Uuid>, volume: Option<Object<Volume>>) {
-        let Some(volume) = volume else { return };
-        self.add_project(&volume);
-        self.rows.push(row(index::COPIES, &volume.meta.uid));
-        if let Some(image) = &volume.spec.image {
-            self.add::<Image>(home, image.as_str());
-        }
-        if let Some(source) = &volume.spec.source {
-            self.add::<Volume>(home, source.volume.as_str());
-        }
-        if let Some(attachment) = &volume.status.attachment {
-            self.add::<Vm>(home, attachment.vm.as_str());
-        }
-    }
-
-    fn by_image(&mut self, image: Option<Object<Image>>) {
-        let Some(image) = image else { return };
-        self.add_project(&image);
-        let first = image.status.location.iter().map(|location| &location.node);
-        let holders: BTreeSet<&Name> =
-            first.chain(image.status.copies.iter().map(|copy| &copy.node)).collect();
-        for node in holders {
-            self.add::<Member>(None, node.as_str());
-        }
+        Self { stamp: stamp(at, family), references }
     }
 }
 

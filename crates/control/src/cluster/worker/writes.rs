@@ -16,22 +16,17 @@
 use std::collections::BTreeSet;
 
 use novacron_model::compute::vm::Migration;
-use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT, SWITCH};
+use novacron_model::compute::vm::migration::SWITCH;
 use novacron_model::monitoring::event::{self, Event};
 use novacron_model::storage::pool::Founder;
-use novacron_model::storage::{image, pool};
-use novacron_model::{
-    Image, Kind, Member, Network, Node, ObjectRef, Pool, Project, Scope, Snapshot as VmSnapshot,
-    Task, Vm, Volume, key, network,
-};
+use novacron_model::{Node, ObjectRef, Project, Scope, key};
 use novacron_store::txn::Append;
 use novacron_store::{Key, Precondition, Put, Snapshot, Txn, object};
 
-use super::kind;
+use super::{Write, rules_of};
 use crate::admission::require_unchanged_record;
 use crate::compute::vm::PLACEMENT;
 use crate::index::{self, row};
-use crate::storage::storage_placement::LOCATION;
 
 /// Returns the preconditions that the node's permission depends on, or the reason for denial.
 pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
@@ -104,41 +99,34 @@ impl Writer<'_> {
     /// `put` is the write, or `None` for a deletion.
     fn right(&self, key: &Key, put: Option<&Put>) -> Option<Right> {
         let (family, section) = (key.object_key(), key.section()?);
-        let kind = kind(family);
+        let (name, section_node) =
+            section.split_once('/').map_or((section, None), |(list, node)| (list, Some(node)));
+        let (_, rule) = *rules_of(family)?.writes.iter().find(|(listed, _)| *listed == name)?;
         let rows = put.map_or(&[][..], |put| &put.index);
-        if let Some((list, node)) = section.split_once('/') {
-            let (known, may) = match kind {
-                Pool::KIND => (pool::NODES, rows.is_empty()),
-                Network::KIND => (network::NODES, rows.is_empty()),
-                Image::KIND => (image::COPIES, rows.iter().all(|it| *it == row(index::COPY, node))),
-                Vm::KIND => (LEFT, put.is_none()),
-                _ => return None,
-            };
-            return (list == known && node == self.node && may).then_some(Right::Own);
-        }
-        let own = family.rsplit('/').next() == Some(self.node);
-        match (kind, section) {
-            _ if !rows.is_empty() => None,
-            (Node::KIND, "report" | "absence" | "hold") => own.then_some(Right::Own),
-            (Node::KIND, "fence") | (Member::KIND, "awaited") => {
-                (own && put.is_none()).then_some(Right::Own)
+        let is_own_section = section_node == Some(self.node);
+        let is_own_object = family.rsplit('/').next() == Some(self.node);
+        match rule {
+            Write::PerNode { index } => {
+                let allowed = index.map(|index| row(index, self.node));
+                let rows_allowed = rows.iter().all(|row| Some(row) == allowed.as_ref());
+                (is_own_section && rows_allowed).then_some(Right::Own)
             }
-            (Pool::KIND, "founder") => {
+            Write::DeletePerNode => (is_own_section && put.is_none()).then_some(Right::Own),
+            _ if section_node.is_some() || !rows.is_empty() => None,
+            Write::OwnObject => is_own_object.then_some(Right::Own),
+            Write::DeleteFromOwnObject => (is_own_object && put.is_none()).then_some(Right::Own),
+            Write::PoolFounder => {
                 let founder: Founder = serde_json::from_str(put?.value.get()).ok()?;
-                let may = founder.node.as_str() == self.node && self.may_initialize(key);
-                may.then(|| Right::As(key.to_string()))
+                let allowed = founder.node.as_str() == self.node && self.may_initialize(key);
+                allowed.then(|| Right::As(key.to_string()))
             }
-            (Vm::KIND, DEPARTURE | ARRIVAL) => {
-                let migration = migration(self.at, family)?;
-                let side = if section == DEPARTURE { &migration.from } else { &migration.to };
-                let record = key::section(family, "migration");
-                (side.as_str() == self.node).then_some(Right::As(record))
+            Write::MigrationSource | Write::MigrationTarget => {
+                let Migration { from, to, .. } = migration(self.at, family)?;
+                let side = if matches!(rule, Write::MigrationSource) { from } else { to };
+                (side.as_str() == self.node).then(|| Right::As(key::section(family, "migration")))
             }
-            (Vm::KIND, "runtime" | key::CLEANED)
-            | (Volume::KIND | VmSnapshot::KIND, "data" | key::CLEANED)
-            | (Image::KIND, "content" | key::CLEANED) => self.here(family).map(Right::As),
-            (Task::KIND, "log") => self.awaited(family).map(Right::As),
-            _ => None,
+            Write::Assigned => self.here(family).map(Right::As),
+            Write::TaskTargetAssigned => self.awaited(family).map(Right::As),
         }
     }
 
@@ -154,16 +142,7 @@ impl Writer<'_> {
 
     /// The key of the record that places the object on this node, if it is here.
     fn here(&self, family: &str) -> Option<String> {
-        let record = match kind(family) {
-            Vm::KIND => key::section(family, PLACEMENT),
-            Volume::KIND | Image::KIND => key::section(family, LOCATION),
-            // A snapshot is named `VM.SNAPSHOT` and is on its VM's node.
-            VmSnapshot::KIND => {
-                let (vm, _) = family.strip_prefix(VmSnapshot::KIND)?.split_once('.')?;
-                key::section(&format!("{}{vm}", Vm::KIND), PLACEMENT)
-            }
-            _ => return None,
-        };
+        let record = rules_of(family)?.assignment?(family)?;
         let placed = self.at.get(&record)?.index.contains(&row(index::NODE, self.node));
         placed.then_some(record)
     }

@@ -1,0 +1,98 @@
+//! Hooks of nodes, members and join tokens.
+
+use novacron_model::{Image, JoinToken, Member, Node, Result, Time, Volume};
+use novacron_store::{Key, Record, Snapshot, object};
+
+use super::{Controlled, Hooks, QuotaUsage, Since, TaskHooks};
+use crate::cluster::worker::{Sections, WorkerRules, Write};
+use crate::cluster::{join_token, maintenance};
+use crate::compute::failover;
+use crate::compute::scheduler::NodeCache;
+use crate::index::{self, OPEN};
+use crate::plan::Plan;
+use crate::storage::storage_placement::{self, LOCATION};
+
+impl Controlled for Node {
+    const HOOKS: Hooks = Hooks {
+        since: Since::FirstVersion,
+        planner: Some(plan_node),
+        related: Some(related_to_node),
+        quota: QuotaUsage::None,
+        tasks: Some(TaskHooks {
+            goal: |state, _, task, now| maintenance::evaluate(state, task, now),
+            progress_node: |_, _| None,
+        }),
+        worker: Some(WorkerRules {
+            // Every worker also reads the report of one node per hardware class.
+            global: None,
+            sections: Sections::All,
+            references: None,
+            follow_from_index: false,
+            assignment: None,
+            writes: &[
+                ("report", Write::OwnObject),
+                ("absence", Write::OwnObject),
+                ("hold", Write::OwnObject),
+                ("fence", Write::DeleteFromOwnObject),
+            ],
+        }),
+    };
+}
+
+impl Controlled for Member {
+    const HOOKS: Hooks = Hooks {
+        since: Since::FirstVersion,
+        planner: None,
+        // A member awaited after a recovery may have returned.
+        related: Some(|state, _| state.indexed(index::PENDING, OPEN, "")),
+        quota: QuotaUsage::None,
+        tasks: None,
+        worker: Some(WorkerRules {
+            global: Some(is_replica_or_awaited),
+            sections: Sections::All,
+            references: None,
+            follow_from_index: false,
+            assignment: None,
+            writes: &[("awaited", Write::DeleteFromOwnObject)],
+        }),
+    };
+}
+
+impl Controlled for JoinToken {
+    const HOOKS: Hooks = Hooks {
+        since: Since::FirstVersion,
+        planner: Some(|state, key, now, _| {
+            let token = object::by_key::<Self>(state, key)?;
+            Ok(token.map(|token| join_token::plan(state, &token, now)).unwrap_or_default())
+        }),
+        related: None,
+        quota: QuotaUsage::None,
+        tasks: None,
+        worker: None,
+    };
+}
+
+/// Plans failover first, then maintenance.
+fn plan_node(state: &Snapshot, key: &str, now: Time, node_cache: &mut NodeCache) -> Result<Plan> {
+    let plan = failover::plan(state, key, now, node_cache)?;
+    if plan.is_idle() { maintenance::plan(state, key, now) } else { Ok(plan) }
+}
+
+fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
+    let mut related = maintenance::concerned(state);
+    // Also for a removed node: its objects no longer need to wait for its cleanup.
+    related.extend(state.indexed(index::NODE, key.rsplit('/').next().unwrap_or_default(), ""));
+    if state.get(key).is_some() {
+        related.extend(state.indexed(index::PENDING, OPEN, ""));
+        related.extend(storage_placement::object_keys_without::<Volume>(state, LOCATION));
+        related.extend(storage_placement::object_keys_without::<Image>(state, LOCATION));
+        related.extend(state.indexed(index::LOST, OPEN, ""));
+    }
+    related
+}
+
+/// Members with a replica serve requests, and awaited members block VM starts.
+fn is_replica_or_awaited(records: &[&Record]) -> bool {
+    let member = object::assemble::<Member>(records).ok().flatten();
+    member.is_some_and(|member| member.spec.replica || member.status.awaited.is_some())
+}

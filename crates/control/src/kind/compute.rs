@@ -1,0 +1,130 @@
+//! Hooks of VMs and placement groups.
+
+use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT};
+use novacron_model::storage::catalogue::ImageName;
+use novacron_model::tenancy::quota::{Amounts, QuotaResource};
+use novacron_model::{Bytes, Group, Image, Member, Name, Network, Vm, Volume, key, network};
+use novacron_store::{Key, Snapshot, object};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{Controlled, Hooks, QuotaUsage, Since, TaskHooks};
+use crate::cluster::maintenance;
+use crate::cluster::worker::{References, Sections, WorkerRules, Write};
+use crate::compute::vm;
+use crate::index::{self, OPEN, row};
+use crate::task::goal;
+
+/// How many pending VMs are woken when capacity is freed. The others retry on their timers.
+const WAKE_LIMIT: usize = 64;
+
+impl Controlled for Vm {
+    const HOOKS: Hooks = Hooks {
+        since: Since::FirstVersion,
+        planner: Some(vm::plan),
+        related: Some(related_to_vm),
+        quota: QuotaUsage::Computed(vm_usage),
+        tasks: Some(TaskHooks {
+            goal: |state, project, task, _| goal::of_vm(state, project, task),
+            progress_node: vm_progress_node,
+        }),
+        worker: Some(WorkerRules {
+            global: None,
+            sections: Sections::All,
+            references: Some(vm_references),
+            follow_from_index: false,
+            assignment: Some(|key| Some(key::section(key, vm::PLACEMENT))),
+            writes: &[
+                ("runtime", Write::Assigned),
+                (key::CLEANED, Write::Assigned),
+                (DEPARTURE, Write::MigrationSource),
+                (ARRIVAL, Write::MigrationTarget),
+                (LEFT, Write::DeletePerNode),
+            ],
+        }),
+    };
+}
+
+impl Controlled for Group {
+    const HOOKS: Hooks = Hooks {
+        since: Since::FirstVersion,
+        planner: None,
+        related: Some(group_members),
+        quota: QuotaUsage::One(QuotaResource::Groups),
+        tasks: None,
+        worker: None,
+    };
+}
+
+fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
+    let mut related = maintenance::concerned(state);
+    if state.get(key).is_some() {
+        related.extend(waiting_peers(state, key));
+    } else {
+        related.extend(state.indexed(index::PENDING, OPEN, "").into_iter().take(WAKE_LIMIT));
+        related.extend(state.indexed(index::LOST, OPEN, ""));
+    }
+    related
+}
+
+/// Pending VMs that share a group with this VM, which may have blocked their placement.
+fn waiting_peers(at: &Snapshot, vm: &str) -> Vec<Key> {
+    let rows = at.get(vm).into_iter().flat_map(|record| record.index.iter());
+    let groups = rows.filter(|(name, _)| name == index::GROUP);
+    let peers = groups.flat_map(|(_, group)| at.indexed(index::GROUP, group, ""));
+    let waits = |peer: &Key| {
+        let placement = at.get(&key::section(peer.as_str(), vm::PLACEMENT));
+        placement.is_some_and(|record| record.index.iter().any(|(name, _)| name == index::PENDING))
+    };
+    peers.filter(waits).collect()
+}
+
+fn group_members(state: &Snapshot, key: &str) -> Vec<Key> {
+    let Ok(Some(group)) = object::by_key::<Group>(state, key) else { return Vec::new() };
+    state.indexed(index::GROUP, &group.meta.uid.to_string(), "")
+}
+
+fn vm_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
+    #[derive(Deserialize)]
+    struct Spec {
+        cpus: u64,
+        memory: Bytes,
+    }
+    let Spec { cpus, memory } = serde_json::from_str(spec.get()).ok()?;
+    let (vms, cpus) = ((QuotaResource::Vms, 1), (QuotaResource::Cpus, cpus));
+    Some(Amounts::from([vms, cpus, (QuotaResource::Memory, memory.0)]))
+}
+
+fn vm_progress_node(state: &Snapshot, key: &str) -> Option<Name> {
+    let status = object::by_key::<Vm>(state, key).ok()??.status;
+    status.migration.map(|migration| migration.from).or(status.placement?.node)
+}
+
+/// The references of both the spec and the running guest.
+fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
+    let Ok(Some(vm)) = object::by_key::<Vm>(state, key) else { return };
+    references.add_project(&vm);
+    references.add_indexed(row(index::VM, &vm.meta.uid));
+    let spec = &vm.spec;
+    let live = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    // Follow volumes to their backing images, even for a disk that is still migrating here.
+    let disks = spec.disks.iter().chain(live.into_iter().flat_map(|live| &live.disks));
+    for volume in disks.filter_map(|disk| disk.volume.as_ref()) {
+        references.follow::<Volume>(volume.as_str());
+    }
+    let drives = spec.cdroms.iter().chain(live.into_iter().flat_map(|live| &live.cdroms));
+    let media = drives.filter_map(|drive| Some(drive.image.as_ref()?.as_str()));
+    for image in spec.image.iter().map(ImageName::as_str).chain(media) {
+        references.follow::<Image>(image);
+    }
+    let nics = spec.nics.iter().flatten().chain(live.into_iter().flat_map(|live| &live.nics));
+    let networks = nics.filter_map(|nic| nic.network.as_ref()).map(Name::as_str);
+    for network in networks.chain([network::DEFAULT]) {
+        references.add::<Network>(network);
+    }
+    if let Some(migration) = &vm.status.migration {
+        for node in [&migration.from, &migration.to] {
+            references.add::<Member>(node.as_str());
+        }
+    }
+}

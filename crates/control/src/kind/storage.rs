@@ -1,0 +1,207 @@
+//! Hooks of pools, volumes, images and snapshots.
+
+use std::collections::BTreeSet;
+
+use novacron_model::storage::image::COPIES;
+use novacron_model::storage::pool;
+use novacron_model::tenancy::quota::{Amounts, QuotaResource};
+use novacron_model::{
+    Bytes, Image, KindId, Member, Name, Node, Pool, Snapshot as VmSnapshot, Vm, Volume, key,
+};
+use novacron_store::view::NodeView;
+use novacron_store::{Key, Snapshot, object};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{Controlled, Hooks, QuotaUsage, Since, TaskHooks};
+use crate::admission::ProjectRef;
+use crate::cluster::worker::{References, Sections, WorkerRules, Write};
+use crate::compute::vm::PLACEMENT;
+use crate::index::{self, OPEN, row};
+use crate::storage::storage_placement::LOCATION;
+use crate::storage::{image, snapshot, volume};
+use crate::task::goal;
+
+impl Controlled for Pool {
+    const HOOKS: Hooks = Hooks {
+        since: Since::FirstVersion,
+        planner: None,
+        related: Some(related_to_pool),
+        quota: QuotaUsage::None,
+        tasks: None,
+        worker: Some(WorkerRules {
+            global: Some(|_| true),
+            sections: Sections::PerNode { list: pool::NODES, shared: Some(add_founder) },
+            references: None,
+            follow_from_index: false,
+            assignment: None,
+            writes: &[
+                (pool::NODES, Write::PerNode { index: None }),
+                ("founder", Write::PoolFounder),
+            ],
+        }),
+    };
+}
+
+impl Controlled for Volume {
+    const HOOKS: Hooks = Hooks {
+        since: Since::FirstVersion,
+        planner: Some(|state, key, _, _| volume::plan(state, key)),
+        related: Some(|state, key| waiting_vm(state, key).into_iter().collect()),
+        quota: QuotaUsage::Computed(volume_usage),
+        tasks: Some(TaskHooks {
+            goal: |state, project, task, _| goal::of_volume(state, project, task),
+            progress_node: |state, key| {
+                Some(object::by_key::<Self>(state, key).ok()??.status.location?.node)
+            },
+        }),
+        worker: Some(WorkerRules {
+            global: None,
+            sections: Sections::All,
+            references: Some(volume_references),
+            follow_from_index: false,
+            assignment: Some(|key| Some(key::section(key, LOCATION))),
+            writes: &[("data", Write::Assigned), (key::CLEANED, Write::Assigned)],
+        }),
+    };
+}
+
+impl Controlled for Image {
+    const HOOKS: Hooks = Hooks {
+        since: Since::FirstVersion,
+        planner: Some(|state, key, _, _| image::plan(state, key)),
+        related: Some(related_to_image),
+        quota: QuotaUsage::One(QuotaResource::Images),
+        tasks: Some(TaskHooks {
+            goal: |state, project, task, _| goal::of_image(state, project, task),
+            progress_node: |state, key| {
+                Some(object::by_key::<Self>(state, key).ok()??.status.location?.node)
+            },
+        }),
+        worker: Some(WorkerRules {
+            global: None,
+            sections: Sections::All,
+            references: Some(image_references),
+            follow_from_index: false,
+            assignment: Some(|key| Some(key::section(key, LOCATION))),
+            writes: &[
+                ("content", Write::Assigned),
+                (key::CLEANED, Write::Assigned),
+                (COPIES, Write::PerNode { index: Some(index::COPY) }),
+            ],
+        }),
+    };
+}
+
+impl Controlled for VmSnapshot {
+    const HOOKS: Hooks = Hooks {
+        since: Since::FirstVersion,
+        planner: Some(|state, key, now, _| snapshot::plan(state, key, now)),
+        // The VM's snapshot schedule may be waiting for it.
+        related: Some(|_, key| snapshot::vm_of(key).into_iter().collect()),
+        quota: QuotaUsage::One(QuotaResource::Snapshots),
+        tasks: Some(TaskHooks {
+            goal: |state, project, task, _| goal::of_snapshot(state, project, task),
+            progress_node: |_, _| None,
+        }),
+        worker: Some(WorkerRules {
+            global: None,
+            sections: Sections::All,
+            references: None,
+            // Tasks wait on the snapshot itself, not on its VM.
+            follow_from_index: true,
+            assignment: Some(|key| Some(key::section(snapshot::vm_of(key)?.as_str(), PLACEMENT))),
+            writes: &[("data", Write::Assigned), (key::CLEANED, Write::Assigned)],
+        }),
+    };
+}
+
+/// More nodes may be able to access the pool now.
+fn related_to_pool(state: &Snapshot, key: &str) -> Vec<Key> {
+    let mut related = state.indexed(index::LOST, OPEN, "");
+    let pool = object::get_spec::<Pool>(state, key).ok().flatten();
+    if let Some(pool) = pool.filter(|pool| pool.spec.shared) {
+        related.extend(state.indexed(index::PENDING, OPEN, ""));
+        related.extend(state.indexed(index::POOL, pool.name(), ""));
+    }
+    related
+}
+
+/// The objects that wait for the image, and their tasks.
+fn related_to_image(state: &Snapshot, key: &str) -> Vec<Key> {
+    let mut related = Vec::new();
+    let Ok(Some(image)) = object::by_key::<Image>(state, key) else { return related };
+    for user in state.indexed(index::IMAGE, &image.meta.uid.to_string(), "") {
+        related.extend(state.indexed(index::WAITS_ON, user.as_str(), ""));
+        related.push(user);
+    }
+    related
+}
+
+/// The tasks and VMs of the volume copies in `waiting`, whose source became ready or failed.
+pub(crate) fn dependents_of_copies(state: &Snapshot, waiting: &[Key]) -> Vec<Key> {
+    let mut dependents = Vec::new();
+    for copy in waiting.iter().map(Key::as_str) {
+        if KindId::of_key(copy) == Some(KindId::Volume) {
+            dependents.extend(state.indexed(index::WAITS_ON, copy, ""));
+            dependents.extend(waiting_vm(state, copy));
+        }
+    }
+    dependents
+}
+
+/// The VM that waits for a volume which has no node.
+fn waiting_vm(at: &Snapshot, family: &str) -> Option<Key> {
+    let volume = object::by_key::<Volume>(at, family).ok()??;
+    let attachment = volume.status.attachment.as_ref().filter(|_| volume.status.location.is_none());
+    let home = ProjectRef::of(at, &volume).ok()?;
+    Some(Key::from(key::object::<Vm>(Some(home.uid), attachment?.vm.as_str())))
+}
+
+fn volume_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
+    #[derive(Deserialize)]
+    struct Spec {
+        #[serde(default)]
+        size: Bytes,
+    }
+    let Spec { size } = serde_json::from_str(spec.get()).ok()?;
+    Some(Amounts::from([(QuotaResource::Volumes, 1), (QuotaResource::Storage, size.0)]))
+}
+
+/// Adds the pool's founder and its node. While that node exists, no other may write the pool's
+/// marker.
+fn add_founder(at: &Snapshot, sight: &mut NodeView, pool: &str) {
+    let section = key::section(pool, "founder");
+    sight.add_record(at, &section);
+    let founder = at.get(&section).map(|record| serde_json::from_str(record.value.get()));
+    if let Some(Ok(pool::Founder { node, .. })) = founder {
+        sight.add_record(at, &key::object::<Node>(None, node.as_str()));
+    }
+}
+
+fn volume_references(state: &Snapshot, key: &str, references: &mut References) {
+    let Ok(Some(volume)) = object::by_key::<Volume>(state, key) else { return };
+    references.add_project(&volume);
+    references.add_indexed(row(index::COPIES, &volume.meta.uid));
+    if let Some(image) = &volume.spec.image {
+        references.follow::<Image>(image.as_str());
+    }
+    if let Some(source) = &volume.spec.source {
+        references.add::<Volume>(source.volume.as_str());
+    }
+    if let Some(attachment) = &volume.status.attachment {
+        references.add::<Vm>(attachment.vm.as_str());
+    }
+}
+
+/// The image's project and the members that can serve it.
+fn image_references(state: &Snapshot, key: &str, references: &mut References) {
+    let Ok(Some(image)) = object::by_key::<Image>(state, key) else { return };
+    references.add_project(&image);
+    let original = image.status.location.iter().map(|location| &location.node);
+    let nodes: BTreeSet<&Name> =
+        original.chain(image.status.copies.iter().map(|copy| &copy.node)).collect();
+    for node in nodes {
+        references.add::<Member>(node.as_str());
+    }
+}

@@ -1,0 +1,178 @@
+//! The registry of resource kinds. See `docs/adding-a-resource.md`.
+
+mod descriptor;
+mod verb;
+
+pub use descriptor::{
+    AgentWork, Allows, Area, Descriptor, ProjectDeletion, Rbac, Redaction, TenantKind, Visibility,
+    WriteCheck,
+};
+pub use verb::{Body, Schemas, Verb, VerbResponse, collect};
+
+use crate::meta::{Kind, Scope};
+
+/// Identifies a resource kind. The order is that of the API documentation and is not stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KindId {
+    Organization,
+    Project,
+    Vm,
+    Volume,
+    Image,
+    Network,
+    Snapshot,
+    Group,
+    Task,
+    Node,
+    Member,
+    JoinToken,
+    Pool,
+    Token,
+    User,
+    Provider,
+    Role,
+    Grant,
+    Quota,
+}
+
+impl KindId {
+    /// Every kind, in the order of declaration. The build fails if one is missing.
+    pub const ALL: &[Self] = &[
+        Self::Organization,
+        Self::Project,
+        Self::Vm,
+        Self::Volume,
+        Self::Image,
+        Self::Network,
+        Self::Snapshot,
+        Self::Group,
+        Self::Task,
+        Self::Node,
+        Self::Member,
+        Self::JoinToken,
+        Self::Pool,
+        Self::Token,
+        Self::User,
+        Self::Provider,
+        Self::Role,
+        Self::Grant,
+        Self::Quota,
+    ];
+
+    pub const fn info(self) -> &'static KindInfo {
+        match self {
+            Self::Organization => &const { KindInfo::of::<crate::Organization>() },
+            Self::Project => &const { KindInfo::of::<crate::Project>() },
+            Self::Vm => &const { KindInfo::of::<crate::Vm>() },
+            Self::Volume => &const { KindInfo::of::<crate::Volume>() },
+            Self::Image => &const { KindInfo::of::<crate::Image>() },
+            Self::Network => &const { KindInfo::of::<crate::Network>() },
+            Self::Snapshot => &const { KindInfo::of::<crate::Snapshot>() },
+            Self::Group => &const { KindInfo::of::<crate::Group>() },
+            Self::Task => &const { KindInfo::of::<crate::Task>() },
+            Self::Node => &const { KindInfo::of::<crate::Node>() },
+            Self::Member => &const { KindInfo::of::<crate::Member>() },
+            Self::JoinToken => &const { KindInfo::of::<crate::JoinToken>() },
+            Self::Pool => &const { KindInfo::of::<crate::Pool>() },
+            Self::Token => &const { KindInfo::of::<crate::Token>() },
+            Self::User => &const { KindInfo::of::<crate::User>() },
+            Self::Provider => &const { KindInfo::of::<crate::Provider>() },
+            Self::Role => &const { KindInfo::of::<crate::Role>() },
+            Self::Grant => &const { KindInfo::of::<crate::Grant>() },
+            Self::Quota => &const { KindInfo::of::<crate::Quota>() },
+        }
+    }
+
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::ALL.iter().copied()
+    }
+
+    /// The kind's [`Kind::KIND`].
+    pub const fn name(self) -> &'static str {
+        self.info().name
+    }
+
+    pub const fn descriptor(self) -> &'static Descriptor {
+        &self.info().descriptor
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::all().find(|kind| kind.name() == name)
+    }
+
+    /// The kind of a store key; `None` for a record that belongs to no resource.
+    pub fn of_key(key: &str) -> Option<Self> {
+        Self::from_name(key.split_once('/')?.0)
+    }
+}
+
+/// The constants of a [`Kind`], as a value.
+#[derive(Debug)]
+pub struct KindInfo {
+    pub name: &'static str,
+    pub plural: &'static str,
+    pub scope: Scope,
+    pub descriptor: Descriptor,
+}
+
+impl KindInfo {
+    /// Evaluated at compile time, so a failed assertion fails the build.
+    const fn of<K: Kind>() -> Self {
+        let descriptor = K::DESCRIPTOR;
+        let position = descriptor.id as usize;
+        assert!(
+            position < KindId::ALL.len() && KindId::ALL[position] as usize == position,
+            "KindId::ALL must list every kind in the order of declaration"
+        );
+        assert!(
+            matches!(K::SCOPE, Scope::Cluster)
+                == matches!(descriptor.project_deletion, ProjectDeletion::NotInProject),
+            "use ProjectDeletion::NotInProject if and only if the kind is cluster-scoped"
+        );
+        assert!(
+            matches!(K::SCOPE, Scope::Cluster)
+                || matches!(descriptor.visibility, Visibility::ByPermission | Visibility::ByTarget),
+            "a project-scoped kind is visible only with a permission in its project"
+        );
+        Self { name: K::KIND, plural: K::PLURAL, scope: K::SCOPE, descriptor }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_kind_is_registered_under_its_own_id_and_names() {
+        for kind in KindId::all() {
+            assert_eq!(kind.descriptor().id, kind);
+            assert_eq!(KindId::of_key(&format!("{}/-/name#section", kind.name())), Some(kind));
+        }
+        let plurals: BTreeSet<_> = KindId::all().map(|kind| kind.info().plural).collect();
+        assert_eq!(plurals.len(), KindId::ALL.len());
+        assert_eq!(KindId::of_key("version/active"), None);
+    }
+
+    #[test]
+    fn console_kind_table_matches_the_registry() {
+        let source = include_str!("../../../console/src/api/kinds.ts");
+        let entries = |declaration: &str, open: &str, close: char| -> Vec<String> {
+            let (_, rest) = source.split_once(declaration).unwrap();
+            let (list, _) = rest.split_once(open).unwrap().1.split_once(close).unwrap();
+            let entries = list.split(',').map(|entry| entry.replace(['\'', ' ', '\n'], ""));
+            entries.filter(|entry| !entry.is_empty()).collect()
+        };
+        let plurals = entries("const PLURALS", "{", '}');
+        let cluster_wide = entries("const CLUSTER_WIDE", "[", ']');
+        assert!(plurals.contains(&"vm:vms".to_owned()));
+        for entry in plurals {
+            let (name, plural) = entry.split_once(':').unwrap();
+            let info = KindId::from_name(name).expect(name).info();
+            assert_eq!(plural, info.plural);
+            let is_cluster_wide = cluster_wide.iter().any(|listed| listed == name);
+            assert_eq!(is_cluster_wide, info.scope == Scope::Cluster, "{name}");
+        }
+    }
+}
