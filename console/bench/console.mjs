@@ -3,7 +3,7 @@
 // `cargo xtask bench console`. NOVACRON_BIN names the binary.
 import { readdir, stat } from 'node:fs/promises'
 import path from 'node:path'
-import { until, World } from '../e2e/support/world.mjs'
+import { until, TestServer } from '../e2e/support/server.mjs'
 
 const VMS = Number(process.env.NOVACRON_BENCH_VMS ?? 1000)
 const CHANGES_PER_S = 200
@@ -22,10 +22,10 @@ async function weigh() {
 }
 
 /** From the navigation's start, with nothing cached, to a page that shows what it is for. */
-async function paint(world, cookies, what, place, useful) {
+async function paint(server, cookies, what, place, useful) {
   const times = []
   for (let n = 0; n < PAINTS; n++) {
-    const context = await world.browser.newContext({ viewport: { width: 1280, height: 800 } })
+    const context = await server.browser.newContext({ viewport: { width: 1280, height: 800 } })
     await context.addCookies(cookies)
     await context.addInitScript((selector) => {
       const look = () => {
@@ -36,19 +36,19 @@ async function paint(world, cookies, what, place, useful) {
       requestAnimationFrame(look)
     }, useful)
     const page = await context.newPage()
-    await page.goto(world.base + place)
+    await page.goto(server.base + place)
     const value = await page.waitForFunction(() => window.useful)
     times.push(await value.jsonValue())
     await context.close()
   }
   times.sort((a, b) => a - b)
-  const beside = `median of ${PAINTS}, the worst ${times.at(-1).toFixed(0)} ms`
+  const beside = `median of ${PAINTS}, worst ${times.at(-1).toFixed(0)} ms`
   report({ what: `first useful paint, ${what}`, measured: times[PAINTS >> 1], goal: 500, unit: 'ms', beside })
 }
 
 /** Changes labels at a steady rate until it is told to end; says how many per second there were. */
-function churn(world, cookies) {
-  const headers = { origin: world.base, cookie: cookies.map((each) => `${each.name}=${each.value}`).join('; '), 'content-type': 'application/merge-patch+json' }
+function churn(server, cookies) {
+  const headers = { origin: server.base, cookie: cookies.map((each) => `${each.name}=${each.value}`).join('; '), 'content-type': 'application/merge-patch+json' }
   const begun = performance.now()
   let [sent, done, ended] = [0, 0, false]
   const worker = async () => {
@@ -57,7 +57,7 @@ function churn(world, cookies) {
       const n = sent++
       if (ahead > 0) await new Promise((resolve) => setTimeout(resolve, ahead))
       const body = JSON.stringify({ meta: { labels: { wave: String(n % 7) } } })
-      const answer = await fetch(`${world.base}/v1/projects/default/vms/vm-${(n * 37) % VMS}`, { method: 'PATCH', headers, body })
+      const answer = await fetch(`${server.base}/v1/projects/default/vms/vm-${(n * 37) % VMS}`, { method: 'PATCH', headers, body })
       if (!answer.ok) throw new Error(await answer.text())
       await answer.arrayBuffer()
       done += 1
@@ -94,10 +94,10 @@ function scroll(page) {
   )
 }
 
-async function smooth(world, page, cookies) {
-  await page.goto(`${world.base}/p/default/vms`)
+async function smooth(server, page, cookies) {
+  await page.goto(`${server.base}/p/default/vms`)
   await page.locator('tr[data-name]').first().waitFor()
-  const end = churn(world, cookies)
+  const end = churn(server, cookies)
   await scroll(page) // once to warm up
   const frames = (await scroll(page)).sort((a, b) => a - b)
   const rate = await end()
@@ -109,21 +109,21 @@ async function smooth(world, page, cookies) {
 await weigh()
 // One session makes all the changes here, more than the usual rates let it.
 const settings = '[rates]\ntoken = 0\nuser = 0\naddress = 0\n'
-const world = await World.start({ hosts: 20, settings }) // room for a thousand
+const server = await TestServer.start({ hosts: 20, settings }) // room for a thousand
 try {
-  const page = await world.visitor()
+  const page = await server.newPage()
   const cookies = await page.context().cookies()
   const numbers = Array.from({ length: VMS }, (_, n) => n)
   const spec = { run: 'stopped', cpus: 1, memory: 1 << 24, disks: [], nics: [] }
   while (numbers.length > 0)
-    await Promise.all(numbers.splice(0, 50).map((n) => world.api(page, 'POST', '/v1/projects/default/vms', { meta: { name: `vm-${n}`, labels: { tier: n % 3 ? 'web' : 'data' } }, spec })))
+    await Promise.all(numbers.splice(0, 50).map((n) => server.api(page, 'POST', '/v1/projects/default/vms', { meta: { name: `vm-${n}`, labels: { tier: n % 3 ? 'web' : 'data' } }, spec })))
   await until('all VMs have a node', async () => {
-    const { items } = await world.api(page, 'GET', '/v1/projects/default/vms?limit=1000')
+    const { items } = await server.api(page, 'GET', '/v1/projects/default/vms?limit=1000')
     return items.every((vm) => vm.status.state !== 'pending')
   })
-  await paint(world, cookies, 'overview', '/p/default', 'main [role=meter]')
-  await paint(world, cookies, 'list of VMs', '/p/default/vms', 'tr[data-name]')
-  await smooth(world, page, cookies)
+  await paint(server, cookies, 'overview', '/p/default', 'main [role=meter]')
+  await paint(server, cookies, 'list of VMs', '/p/default/vms', 'tr[data-name]')
+  await smooth(server, page, cookies)
 } finally {
-  await world.end()
+  await server.end()
 }

@@ -98,17 +98,17 @@ fn build() -> Result<PathBuf> {
 }
 
 fn status(lab: &Lab) -> Result<()> {
-    let nodes = lab.look()?;
+    let nodes = lab.status()?;
     for node in &nodes {
         let daemon = match node.daemon {
-            Daemon::Runs => "running",
+            Daemon::Running => "running",
             Daemon::Paused => "paused",
             Daemon::Down => "down",
         };
         let cut = if node.cut { ", partitioned" } else { "" };
         println!("{}  https://{}  {daemon}{cut}", node.name, node.address);
     }
-    let running = nodes.iter().find(|node| node.daemon == Daemon::Runs && !node.cut);
+    let running = nodes.iter().find(|node| node.daemon == Daemon::Running && !node.cut);
     if let Some(node) = running {
         println!("\n{}", lab.run(&node.name, &["cluster", "status"])?);
         println!(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use novacron_model::identity::grant::{GRANTEE_INDEX, GrantSpec, PLACE_INDEX};
+use novacron_model::identity::grant::{GRANT_SCOPE_INDEX, GRANTEE_INDEX, GrantSpec};
 use novacron_model::tenancy::project;
 use novacron_model::{Kind, Organization, Project, Role, UserRef, key};
 use novacron_store::{Record, Snapshot, object};
@@ -150,7 +150,7 @@ fn is_still_there(at: &Snapshot, grant: &Record, place: AccessScope<'_>) -> bool
         AccessScope::Project(name) => key::object::<Project>(None, name),
     };
     let uid = at.get(&family).and_then(read::<Head>).map(|head| head.meta.uid);
-    let meant = grant.index.iter().find(|(name, _)| name == PLACE_INDEX).map(|(_, uid)| uid);
+    let meant = grant.index.iter().find(|(name, _)| name == GRANT_SCOPE_INDEX).map(|(_, uid)| uid);
     uid.is_some() && uid.as_ref() == meant
 }
 
@@ -203,7 +203,7 @@ mod tests {
         for (field, name) in place.as_object().unwrap() {
             spec[field] = name.clone();
         }
-        let rows = [(GRANTEE_INDEX, uid(1)), (PLACE_INDEX, on.to_owned())];
+        let rows = [(GRANTEE_INDEX, uid(1)), (GRANT_SCOPE_INDEX, on.to_owned())];
         put::<Grant>(txn, &uid(n), n, &spec, &rows);
     }
 

@@ -67,7 +67,7 @@ async fn follow(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option<()> {
     tokio::pin!(relist);
     loop {
         let changes = tokio::select! {
-            () = node.ending.cancelled() => return None,
+            () = node.shutdown.cancelled() => return None,
             () = &mut relist => return Some(()),
             changes = placed.next() => changes?,
             changes = snapshots.next() => changes?,
@@ -85,11 +85,11 @@ async fn follow(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option<()> {
         let Ok(changes) = changes else { return Some(()) };
         for change in changes {
             match change {
-                Change::Family { family, records, .. } => {
+                Change::Updated { key: family, records, .. } => {
                     let records: Vec<&Record> = records.iter().collect();
                     hint(node, &family, &records);
                 }
-                Change::Gone { family, .. } => {
+                Change::Removed { key: family, .. } => {
                     node.actors.wake(&family);
                 }
                 Change::Entry { .. } => {}
@@ -114,7 +114,7 @@ fn list(node: &Arc<Node>, at: &Snapshot) {
         hint(node, &record.key, &at.object_records(record.key.as_str()));
     }
     // Also wake actors whose objects have left the selection meanwhile.
-    for family in node.actors.seated() {
+    for family in node.actors.active_keys() {
         node.actors.wake(&family);
     }
 }
@@ -201,7 +201,7 @@ fn family_of_snapshot(at: &Snapshot, snapshot: &Object<VmSnapshot>) -> String {
 
 /// Wakes the object's actor, or starts one.
 pub(crate) fn wake(node: &Arc<Node>, family: &Key) {
-    if node.actors.wake(family) || node.ending.is_cancelled() {
+    if node.actors.wake(family) || node.shutdown.is_cancelled() {
         return;
     }
     let Some(seat) = node.actors.acquire_slot(family) else {
@@ -226,7 +226,7 @@ pub(crate) async fn forward_guest_events(node: Arc<Node>) {
     let mut events = node.config.hypervisor.events();
     loop {
         let event = tokio::select! {
-            () = node.ending.cancelled() => return,
+            () = node.shutdown.cancelled() => return,
             event = events.next() => event,
         };
         let Some(event) = event else { return };

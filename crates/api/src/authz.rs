@@ -52,7 +52,7 @@ pub fn caller_permissions(at: &Snapshot, caller: &Caller) -> Option<UserPermissi
 pub fn limits(caller: &Caller) -> Option<&TokenLimits> {
     match &caller.credential {
         Credential::Peer => None,
-        Credential::Token(token) => Some(&token.limits).filter(|limits| limits.are_any()),
+        Credential::Token(token) => Some(&token.limits).filter(|limits| limits.is_restricted()),
     }
 }
 
@@ -84,7 +84,7 @@ fn permit(
         Some(Requirement::System(permission)) => {
             decide(caller, &rights, permission, AccessScope::System)
         }
-        None => Err(denied(caller, "something that no role permits")),
+        None => Err(denied(caller, "a permission that no role grants")),
     }
 }
 
@@ -94,7 +94,7 @@ pub fn enter(at: &Snapshot, caller: &Caller, project: &str) -> ApiResult<()> {
     if caller_permissions(at, caller).is_none_or(|rights| rights.know(place)) {
         return Ok(());
     }
-    audit::denied(caller, &format!("to look into {place:?}"));
+    audit::denied(caller, &format!("access to {place:?}"));
     unknown(place).map_or(Ok(()), Err)
 }
 

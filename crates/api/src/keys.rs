@@ -67,7 +67,7 @@ pub(crate) async fn rotate(api: &Api, caller: &Caller) -> ApiResult<KeyStatus> {
     let audited = |verb| AuditedAction { kind: "system", scope: Scope::Cluster, verb, name: "" };
     let (key, keys) = (DataKey::new(entropy::random_bytes()?), key_store(api)?);
     version::require(&api.store.snapshot(), SSO_AND_KEY_ROTATION, "another data key")?;
-    let holders = data_key::holders(&api.store.snapshot());
+    let holders = data_key::key_holders(&api.store.snapshot());
     keys.distribute(&key, &holders).await?;
     commit::admitted(api, caller, audited("rotate-key"), None, |request| {
         Ok((data_key::switch(request, &key, &holders)?, ()))

@@ -1,7 +1,7 @@
 //! `novacron task …`, and the shared code that waits for a command's task and prints its result.
 
 use clap::Subcommand;
-use novacron_model::compute::vm::{MigrationMethod, Passage};
+use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
 use novacron_model::key::display_kind;
 use novacron_model::task::TaskState;
 use novacron_model::{Object, ObjectRef, Seconds, Task};
@@ -197,7 +197,7 @@ fn method(method: Option<MigrationMethod>) -> String {
 
 /// Formats migration statistics: `182 MiB in 2.1 s, downtime 41 ms`. Downtime is omitted if it is
 /// zero, as for a stopped VM.
-pub fn format_migration_stats(stats: Passage) -> String {
+pub fn format_migration_stats(stats: MigrationStats) -> String {
     let tenths = stats.total_ms.div_ceil(100);
     let transfer = format!("{} in {}.{} s", stats.bytes, tenths / 10, tenths % 10);
     match stats.downtime_ms {

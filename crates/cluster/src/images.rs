@@ -41,7 +41,7 @@ impl Route for ImageRoute {
         let (Some(agent), Some((pool, image))) = (self.agent.get(), parts) else {
             return refuse(StatusCode::NOT_FOUND, "this member has no images");
         };
-        match agent.ship(pool, image).await {
+        match agent.send_image(pool, image).await {
             Ok(files) => Response::new(streamed(files)),
             Err(error) => refuse(StatusCode::NOT_FOUND, error.message),
         }

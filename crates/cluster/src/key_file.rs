@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use novacron_model::{DataKey, Error, Keyring, Result};
-use novacron_raft::backup_retention::write_whole;
+use novacron_raft::backup_retention::write_atomically;
 
 use crate::error::{Context, internal};
 
@@ -64,7 +64,7 @@ impl KeyFile {
 
 /// Replaces the file atomically and durably.
 fn write(data: &Path, keys: &[u8]) -> io::Result<()> {
-    write_whole(&data.join(NAME), |file| file.write_all(keys))?;
+    write_atomically(&data.join(NAME), |file| file.write_all(keys))?;
     File::open(data)?.sync_all()
 }
 

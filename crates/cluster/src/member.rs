@@ -82,7 +82,8 @@ impl Member {
     /// The options and peer connections for opening this member's Raft store.
     pub fn store_options(&self) -> (Options, Arc<PeerConnections>) {
         // The founder is member 1; every node that joined has another number.
-        let options = Options { node: self.number, found: self.number == 1, ..Options::default() };
+        let options =
+            Options { node: self.number, bootstrap: self.number == 1, ..Options::default() };
         (options, self.peers.connections.clone())
     }
 

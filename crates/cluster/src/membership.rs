@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use novacron_model::{Error, Name, Result};
-use novacron_raft::backup_retention::write_whole;
+use novacron_raft::backup_retention::write_atomically;
 use serde::{Deserialize, Serialize};
 
 use crate::ClusterConfig;
@@ -106,7 +106,7 @@ pub fn write(path: &Path, value: &impl Serialize) -> Result<()> {
     let parent = path.parent().with_context(failed)?;
     fs::create_dir_all(parent).with_context(failed)?;
     let json = serde_json::to_vec(value).map_err(internal)?;
-    write_whole(path, |file| file.write_all(&json))
+    write_atomically(path, |file| file.write_all(&json))
         .and_then(|()| sync_dir(parent))
         .with_context(failed)
 }

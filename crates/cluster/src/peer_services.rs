@@ -7,7 +7,7 @@ use hyper::upgrade::Upgraded;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use novacron_agent::AgentHandle;
-use novacron_api::ForMembers;
+use novacron_api::MemberApi;
 use novacron_model::{Name, Result};
 use novacron_raft::transport::{Body, Service, full, refuse};
 use tracing::debug;
@@ -17,7 +17,7 @@ use crate::route::{Route, RouteMatch, RouteTable};
 
 /// The targets of requests that arrive on the cluster port of a replica or a worker.
 pub struct PeerServices {
-    api: OnceLock<ForMembers>,
+    api: OnceLock<MemberApi>,
     agent: Arc<OnceLock<AgentHandle>>,
     routes: RouteTable,
 }
@@ -40,7 +40,7 @@ pub struct PeerCaller {
 
 impl PeerServices {
     /// Makes this node's API reachable by other members.
-    pub fn serve_api(&self, api: ForMembers) {
+    pub fn serve_api(&self, api: MemberApi) {
         // Set once, by the server that started the API.
         let _ = self.api.set(api);
     }
@@ -76,7 +76,7 @@ impl PeerServices {
             },
             Some(Service::Agent) => match (agent, caller.node) {
                 (Some(agent), Some(node)) => accept_upgrade(request, move |stream| async move {
-                    agent.hear(node, Box::new(stream));
+                    agent.accept_peer(node, Box::new(stream));
                 }),
                 _ => starting(),
             },

@@ -86,7 +86,7 @@ impl ReplicaRpcHandler {
         let Some(node) = leases::requesting_node(store, number, request.into_body()).await else {
             return refuse(StatusCode::FORBIDDEN, "the node belongs to another member");
         };
-        let response = self.member.leases.answer(store, &node).await;
+        let response = self.member.leases.handle_renewal(store, &node).await;
         match serde_json::to_vec(&response) {
             Ok(body) => Response::new(full(body)),
             Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

@@ -236,14 +236,14 @@ impl Uplink {
             let outcome = match self.current_replica() {
                 Some(peer) => {
                     timeout(REQUEST_TIMEOUT, self.write_to(&peer, &write)).await.unwrap_or_else(
-                        |_| Err(CallError::NoAnswer(format!("{peer} did not respond in time"))),
+                        |_| Err(CallError::NoResponse(format!("{peer} did not respond in time"))),
                     )
                 }
                 None => Err(CallError::NotSent("no replica is known".to_owned())),
             };
             match outcome {
                 Ok(committed) => return committed,
-                Err(CallError::NoAnswer(reason)) => break CommitError::Unknown(reason),
+                Err(CallError::NoResponse(reason)) => break CommitError::Unknown(reason),
                 Err(CallError::NotSent(_)) if Instant::now() > deadline => {
                     break CommitError::NoLeader;
                 }
@@ -258,7 +258,7 @@ impl Uplink {
         peer: &Peer,
         write: &CommitRequest,
     ) -> std::result::Result<Committed, CallError> {
-        let broken = |error: &dyn std::fmt::Display| CallError::NoAnswer(error.to_string());
+        let broken = |error: &dyn std::fmt::Display| CallError::NoResponse(error.to_string());
         let response = self.post(peer, COMMIT, write).await?;
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| broken(&error))?.to_bytes();
@@ -271,7 +271,7 @@ fn lossy_utf8(bytes: &[u8]) -> String {
 }
 
 impl ReplicaClient for Uplink {
-    fn follow(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>> {
+    fn subscribe(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>> {
         async move {
             if known.revision > 0 {
                 // The previous replica's stream has ended, so try the next one.

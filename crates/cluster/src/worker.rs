@@ -207,7 +207,7 @@ impl Handler for WorkerRpcHandler {
                 Caller::Member(number) => {
                     timeout(UNKNOWN_CALLER_TIMEOUT, self.peer_caller(number)).await.ok()
                 }
-                Caller::Stranger => None,
+                Caller::Anonymous => None,
             };
             let Some(peer) = known else {
                 return refuse(StatusCode::FORBIDDEN, "this node does not know the calling member");

@@ -12,7 +12,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use novacron_api::Cluster;
-use novacron_control::cluster::member::was_given;
+use novacron_control::cluster::member::was_assigned;
 use novacron_model::compute::vm::migration::LEFT;
 use novacron_model::key::NODE_INDEX;
 use novacron_model::{Code, Error, Member as MemberKind, Name, Object, Result, Secret, Vm};
@@ -96,7 +96,7 @@ fn parse_request<T: DeserializeOwned>(
     let listed = object::get::<MemberKind>(&state, None, node.as_str())?;
     match listed.map(|listed| listed.spec.number) {
         Some(listed) if listed == number => Ok((node, payload)),
-        None if was_given(&state, number) => Err(Error::not_found("member", node.as_str())),
+        None if was_assigned(&state, number) => Err(Error::not_found("member", node.as_str())),
         None => Err(Error::unavailable(format!("member \"{node}\" is not known here yet"))),
         Some(_) => Err(Error::new(Code::Denied, format!("node \"{node}\" is another member's"))),
     }
@@ -139,7 +139,7 @@ async fn stream_view(member: &Member, number: u64, body: &[u8]) -> Result<Respon
     member.register_member(&node, number, &address, max_version).await?;
     let registered = register_node(&*store, &node).await;
     registered.map_err(|error| Error::unavailable(error.message))?;
-    let patches = view_server(member)?.follow(node.as_str(), known, guests);
+    let patches = view_server(member)?.subscribe(node.as_str(), known, guests);
     // A removed worker's stream closes; it learns why when it reconnects.
     let patches = patches.take_while(move |_| {
         let listed =

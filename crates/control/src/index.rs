@@ -28,7 +28,7 @@
 //! | [`SUBJECT`] = `provider uid/subject` | `user#identity` | the user for an SSO identity |
 //! | [`ROLE`] = role uid | spec of grants, providers | objects that block role deletion |
 //! | [`novacron_model::identity::grant::GRANTEE_INDEX`] = user uid | spec of grants | a user's grants |
-//! | [`novacron_model::identity::grant::PLACE_INDEX`] = uid | spec of grants, tokens | grants and tokens for that scope |
+//! | [`novacron_model::identity::grant::GRANT_SCOPE_INDEX`] = uid | spec of grants, tokens | grants and tokens for that scope |
 //! | [`novacron_model::identity::token::HASH_INDEX`] = hex SHA-256 | spec of tokens | the token of a secret |
 //! | [`novacron_model::cluster::join_token::JOIN_HASH_INDEX`] = hex SHA-256 | spec of join tokens | the join token of a secret |
 

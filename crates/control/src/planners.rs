@@ -40,7 +40,7 @@ impl Planners {
     /// Returns a plan for each object. If one is rejected, reconcile all of them again: the other
     /// plans, even idle ones, may have depended on it.
     pub fn round(&mut self, at: &Snapshot, families: &[Key], now: Time) -> Vec<Plan> {
-        self.fleet.turn();
+        self.fleet.start_round();
         families.iter().map(|family| plan(at, family, now, &mut self.fleet)).collect()
     }
 }

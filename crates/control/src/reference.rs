@@ -55,7 +55,7 @@ pub(crate) fn image_to_come(
     name: &ImageName,
     field: &str,
 ) -> Result<Object<Image>> {
-    if let Some(brought) = request.published.brought(name.as_str()) {
+    if let Some(brought) = request.published.imported(name.as_str()) {
         return Ok(brought.clone());
     }
     let image: Object<Image> = find(request.at, txn, Some(home.uid), name.as_str(), field)?;

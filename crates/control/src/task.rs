@@ -5,7 +5,9 @@
 //! the task when the target changes.
 
 use novacron_model::request::Draft;
-use novacron_model::task::{self, Action, Migrated, Outcome, TaskSpec, TaskState, TaskStatus};
+use novacron_model::task::{
+    self, Action, MigrationReport, Outcome, TaskSpec, TaskState, TaskStatus,
+};
 use novacron_model::{Error, Kind, Level, Meta, Object, Result, Task, Time, key};
 use novacron_store::{CounterAdd, Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
@@ -207,7 +209,7 @@ pub(crate) fn end(
     let mut ended = task.clone();
     ended.status.outcome = Some(outcome.clone());
     Task::summarize(&task.meta, &task.spec, &mut ended.status);
-    txn.tell(task::STREAM, task::KEEP, &ended)?;
+    txn.append_entry(task::STREAM, task::KEEP, &ended)?;
     if let (TaskState::Failed, Some(error)) = (outcome.state, &outcome.error) {
         let target = &task.spec.target;
         let text =
@@ -230,7 +232,7 @@ pub(crate) fn end_migration(
     project: &ProjectRef,
     task: Uuid,
     outcome: &Outcome,
-    migrated: &Migrated,
+    migrated: &MigrationReport,
 ) -> Result<Txn> {
     let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
     let task = object::by_key::<Task>(state, &task_key)?;
@@ -249,7 +251,7 @@ pub(crate) fn note_migration(
     state: &Snapshot,
     project: &ProjectRef,
     task: Uuid,
-    migrated: &Migrated,
+    migrated: &MigrationReport,
 ) -> Result<()> {
     let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
     object::put_section(txn, state, &task_key, "migration", migrated, Vec::new())

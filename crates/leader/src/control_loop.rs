@@ -98,7 +98,7 @@ impl Driver {
     fn on_changes(&mut self, changes: &[Change]) {
         let state = self.store.snapshot();
         for change in changes {
-            if let Change::Family { family: key, .. } | Change::Gone { family: key, .. } = change {
+            if let Change::Updated { key, .. } | Change::Removed { key, .. } = change {
                 self.enqueue(&state, key);
             }
         }

@@ -95,7 +95,7 @@ impl Leases {
         let mut table = self.lock();
         let Some(table) = table.as_mut() else { return denied };
         LeaseResponse {
-            granted: table.ask(&store.snapshot(), node, self.clocks.monotonic()),
+            granted: table.renew_lease(&store.snapshot(), node, self.clocks.monotonic()),
             leader,
         }
     }
@@ -103,7 +103,7 @@ impl Leases {
     fn health_changes(&self, store: &RaftStore) -> Vec<HealthChange> {
         let mut table = self.lock();
         let Some(table) = table.as_mut() else { return Vec::new() };
-        table.judge(
+        table.evaluate_health(
             &store.snapshot(),
             self.node_name.as_str(),
             self.clocks.monotonic(),
@@ -144,7 +144,7 @@ async fn check_leases(leases: &Leases, store: &RaftStore) {
         match outcome {
             Some(Ok(_)) => {
                 if let Some(table) = leases.lock().as_mut() {
-                    table.stored(change);
+                    table.mark_committed(change);
                 }
             }
             // The next check decides again.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_control::cluster::member::{Candidate, add_learner, voters, was_given};
+use novacron_control::cluster::member::{Candidate, add_learner, voters, was_assigned};
 use novacron_control::commit_error;
 use novacron_model::{Member, Name, Node, Object, Result, Time};
 use novacron_raft::{DesiredMembership, Member as RaftMember, RaftStore};
@@ -29,7 +29,7 @@ pub fn accepts_raft_from(store: &RaftStore, number: u64) -> bool {
     }
     let state = store.snapshot();
     let has_number = |member: &Object<Member>| member.spec.number == number;
-    !was_given(&state, number) || object::list::<Member>(&state, None).iter().any(has_number)
+    !was_assigned(&state, number) || object::list::<Member>(&state, None).iter().any(has_number)
 }
 
 /// Reconciles Raft members and voters, one step at a time.

@@ -15,7 +15,7 @@ pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: Cancellation
     let updates = async {
         let mut failing = false;
         loop {
-            tokio::time::sleep(Duration::from_secs(metering::LOOK_EVERY.0)).await;
+            tokio::time::sleep(Duration::from_secs(metering::SAMPLE_INTERVAL.0)).await;
             let result = update_meters(&*store, &*clock).await;
             if let (Err(error), false) = (&result, failing) {
                 tracing::warn!(%error, "cannot update the usage meters");

@@ -63,7 +63,7 @@ async fn start_worker(args: &Args, index: usize, token: &JoinString) -> Result<S
     let store = RemoteStore::new(uplink.clone());
     let syncing = store.clone();
     tokio::spawn(async move { syncing.run().await });
-    store.filled().await;
+    store.wait_for_data().await;
     let timing = Timing {
         observe: IDLE_POLL_INTERVAL,
         guest_agent: IDLE_POLL_INTERVAL,
@@ -74,7 +74,7 @@ async fn start_worker(args: &Args, index: usize, token: &JoinString) -> Result<S
     let keeper = Arc::new(SimWatchdog::new(machine.world.clone(), 1.0));
     let agent = AgentConfig {
         secrets: uplink.clone(),
-        leasing: Some(LeaseConfig { lessor: uplink, keeper }),
+        leasing: Some(LeaseConfig { lessor: uplink, watchdog: keeper }),
         ..machine.config()
     };
     let store: Arc<dyn Store> = store;

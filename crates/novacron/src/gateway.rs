@@ -222,9 +222,9 @@ impl Gateway for LocalGateway {
         Ok(Listing { items: self.catalogue.entries().await? })
     }
 
-    async fn vm_hour(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory> {
+    async fn vm_history(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory> {
         match placed_on(vm) {
-            Some(node) => Ok(self.agent(node)?.hour(vm.meta.uid, from)),
+            Some(node) => Ok(self.agent(node)?.history(vm.meta.uid, from)),
             None => Ok(MetricHistory::default()),
         }
     }
@@ -234,8 +234,8 @@ impl Gateway for LocalGateway {
         vms.iter().map(|vm| reading(vm).unwrap_or_default()).collect()
     }
 
-    async fn node_hour(&self, node: &Object<Node>, from: Time) -> Result<MetricHistory> {
-        Ok(self.agent(&node.meta.name)?.node_hour(from))
+    async fn node_history(&self, node: &Object<Node>, from: Time) -> Result<MetricHistory> {
+        Ok(self.agent(&node.meta.name)?.node_history(from))
     }
 
     async fn node_readings(&self, nodes: &[Object<Node>]) -> Vec<Reading> {

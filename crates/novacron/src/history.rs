@@ -77,7 +77,7 @@ impl History for LocalHistory {
         limit: usize,
     ) -> novacron_model::Result<Vec<ChainEntry>> {
         self.catch_up(stream).await;
-        self.0.database.found(stream, filter, before, limit).await
+        self.0.database.search(stream, filter, before, limit).await
     }
 
     async fn after(

@@ -162,7 +162,7 @@ fn show_config(defaults: bool, file: Option<&Path>, format: Format) -> anyhow::R
         return Ok(());
     }
     let mut config = Config::read(file)?;
-    config.history.url = config.history.url.as_deref().map(novacron_history::Database::shown);
+    config.history.url = config.history.url.as_deref().map(novacron_history::Database::redact_url);
     let text = toml::to_string(&config)?;
     let mut value = serde_json::to_value(&config)?;
     // Scripts may still read the section by its deprecated name.

@@ -47,7 +47,7 @@ pub async fn start_agent(
         node,
         hypervisor: Arc::new(hypervisor),
         pools: Arc::new(pools),
-        neighbours,
+        peers: neighbours,
         cidata: Arc::new(CidataDisks::new(data.path())),
         secrets,
         clock: Arc::new(clock::HostClocks),
@@ -69,7 +69,7 @@ fn lease_config(
     let watchdog_dir = dir.clone();
     let keeper =
         ProcessWatchdog::open(&dir, move |number| watchdog::start(&watchdog_dir, number, reset))?;
-    Ok(LeaseConfig { lessor, keeper: Arc::new(keeper) })
+    Ok(LeaseConfig { lessor, watchdog: Arc::new(keeper) })
 }
 
 fn timing(config: &Config) -> Timing {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use novacron_store::hub::Touched;
+use novacron_store::hub::AppliedTxn;
 use novacron_store::{Hub, State, version};
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
@@ -120,7 +120,7 @@ impl Machine {
         self.purge_limit.subscribe()
     }
 
-    fn apply_batch(state: &mut State, batch: &Batch, touched: &mut Vec<Touched>) -> Outcomes {
+    fn apply_batch(state: &mut State, batch: &Batch, touched: &mut Vec<AppliedTxn>) -> Outcomes {
         let apply = |txn| {
             touched.push(state.apply(txn)?);
             Ok(state.revision())
@@ -128,7 +128,7 @@ impl Machine {
         Outcomes(batch.txns.iter().map(|proposal| &proposal.txn).map(apply).collect())
     }
 
-    fn publish(&self, state: State, touched: Vec<Touched>) {
+    fn publish(&self, state: State, touched: Vec<AppliedTxn>) {
         *lock(&self.shared.state) = Arc::new(state);
         *lock(&self.shared.applied) = self.applied;
         self.shared.hub.publish(touched);

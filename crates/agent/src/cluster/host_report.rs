@@ -101,7 +101,7 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
             version: driver.version.clone(),
             accelerator: driver.accelerator.clone(),
             reason: driver.reason.clone(),
-            powers: driver.powers.iter().map(|capability| (*capability).to_owned()).collect(),
+            powers: driver.optional.iter().map(|capability| (*capability).to_owned()).collect(),
             lacks: driver.lacks.iter().map(|part| (*part).to_owned()).collect(),
             cpu: driver.cpu.clone(),
         }],

@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use novacron_driver::Handle;
 use novacron_host::watchdog::FencingWatchdog;
 use novacron_model::cluster::lease::{Lease, RENEWAL, RESTART_GRACE};
-use novacron_model::cluster::node::Absence;
+use novacron_model::cluster::node::PlannedRestart;
 use novacron_model::{Error, Node as NodeKind, Result, key};
 use novacron_store::{CommitError, Key, Txn, object};
 use tokio::sync::watch;
@@ -122,7 +122,7 @@ impl LeaseStates {
 
     /// Whether the watchdog killed the guest because a lease expired.
     pub fn has_ended(&self, guest: &Handle) -> bool {
-        self.leasing.as_ref().is_some_and(|leasing| leasing.watchdog.has_ended(guest))
+        self.leasing.as_ref().is_some_and(|leasing| leasing.watchdog.was_fenced(guest))
     }
 }
 
@@ -165,11 +165,11 @@ async fn apply_response(
     let (lease_state, lease) = match response {
         RenewResponse::Refused => return node.leases.now(),
         RenewResponse::Granted(number) => {
-            let lease = Lease::asked_for(number, requested_at);
+            let lease = Lease::requested_at(number, requested_at);
             (LeaseState::Leased(lease), lease)
         }
         // Guests that have not been released from the watchdog yet must not be killed.
-        RenewResponse::Alone => (LeaseState::Alone, Lease::asked_for(0, requested_at)),
+        RenewResponse::Alone => (LeaseState::Alone, Lease::requested_at(0, requested_at)),
     };
     if (lease_state != LeaseState::Alone || leasing.watchdog.is_needed())
         && let Err(error) = leasing.watchdog.set(lease).await
@@ -205,7 +205,8 @@ async fn extend_for_restart(node: &Node, leasing: &LeaseConfig) -> Result<()> {
     if own.status.is_lost() {
         return Err(Error::unavailable("the node is marked as lost"));
     }
-    let mut txn = report::section(&state, &key, ABSENT, &Absence { seconds: RESTART_GRACE })?;
+    let mut txn =
+        report::section(&state, &key, ABSENT, &PlannedRestart { seconds: RESTART_GRACE })?;
     // If the leader is marking the node lost right now, only one of the two commits succeeds.
     txn.preconditions.push(report::unchanged(&state, &key::section(key.as_str(), "health")));
     let committed = timeout(RELEASE_TIMEOUT, node.commit(txn)).await;

@@ -80,7 +80,7 @@ async fn clear_fence(node: &Node, state: &Snapshot) -> Result<()> {
         let placement = vms.iter().find(|vm| vm.meta.uid == guest.uid);
         let placement = placement.and_then(|vm| vm.status.placement.as_ref());
         let here = placement.filter(|placement| placement.node.as_ref() == Some(&node.config.node));
-        here.is_some_and(|placement| placement.is_of(guest.epoch))
+        here.is_some_and(|placement| placement.owns_epoch(guest.epoch))
     };
     let config = &node.config;
     for guest in config.hypervisor.guests().await?.iter().filter(|guest| !is_own(guest)) {

@@ -74,7 +74,7 @@ pub(crate) fn for_new_guest(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> O
     let (host_cpus, affinity) =
         (all_cpus(cells), cpu_affinity(cells, vm, &pinned(node, &node_vms(node, state))));
     let anywhere =
-        affinity.rest == host_cpus && affinity.cpus.iter().all(|cpus| *cpus == host_cpus);
+        affinity.emulator == host_cpus && affinity.vcpus.iter().all(|cpus| *cpus == host_cpus);
     (!anywhere).then_some(affinity)
 }
 
@@ -124,7 +124,7 @@ fn cpu_affinity(cells: &[Cell], vm: &Object<Vm>, pinned_cpus: &CpuSet) -> CpuAff
     }
     cpus.resize(vm.spec.cpus as usize, common.clone());
     let rest = own_shares.iter().fold(CpuSet::new(), |rest, share| rest.or(&cell_cpus(share.cell)));
-    CpuAffinity { cpus, rest: or_else(rest, &common) }
+    CpuAffinity { vcpus: cpus, emulator: or_else(rest, &common) }
 }
 
 fn or_else(cpus: CpuSet, others: &CpuSet) -> CpuSet {
@@ -209,8 +209,8 @@ mod tests {
 
     fn summary(vm: &Object<Vm>, pinned_cpus: &str) -> String {
         let affinity = cpu_affinity(&host(), vm, &pinned_cpus.parse().unwrap());
-        let cpus: Vec<String> = affinity.cpus.iter().map(CpuSet::to_string).collect();
-        format!("{} / {}", cpus.join(" "), affinity.rest)
+        let cpus: Vec<String> = affinity.vcpus.iter().map(CpuSet::to_string).collect();
+        format!("{} / {}", cpus.join(" "), affinity.emulator)
     }
 
     #[test]

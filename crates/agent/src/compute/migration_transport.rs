@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use novacron_driver::Handle;
-use novacron_model::compute::vm::{Migration, MigrationStep, Passage};
+use novacron_model::compute::vm::{Migration, MigrationStats, MigrationStep};
 use novacron_model::{Bytes, Error, Name, Object, Result, Vm};
 use novacron_store::{Key, object};
 use serde::{Deserialize, Serialize};
@@ -73,24 +73,24 @@ struct TransferEntry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransferResult {
     pub task: Uuid,
-    pub result: Result<Passage>,
+    pub result: Result<MigrationStats>,
 }
 
 /// The source's notice that its guest has halted, with the migration statistics so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HaltNotice {
     pub task: Uuid,
-    pub passage: Passage,
+    pub passage: MigrationStats,
     received_at: Instant,
 }
 
 impl HaltNotice {
     /// The statistics, with the time since the notice added to the total time and the downtime.
-    pub fn until_now(self) -> Passage {
+    pub fn until_now(self) -> MigrationStats {
         let since = u64::try_from(self.received_at.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let Passage { total_ms, downtime_ms, .. } = self.passage;
+        let MigrationStats { total_ms, downtime_ms, .. } = self.passage;
         let (total_ms, downtime_ms) = (total_ms + since, downtime_ms + since);
-        Passage { total_ms, downtime_ms, ..self.passage }
+        MigrationStats { total_ms, downtime_ms, ..self.passage }
     }
 }
 
@@ -181,7 +181,7 @@ impl TransferGuard {
     }
 
     /// Runs the source's part of the transfer unless it is cancelled, and records the result.
-    async fn run(&self, task: Uuid, work: impl Future<Output = Result<Passage>>) {
+    async fn run(&self, task: Uuid, work: impl Future<Output = Result<MigrationStats>>) {
         let stopped = || Err(Error::conflict("the migration was rolled back"));
         let result = self.stop.run_until_cancelled(work).await;
         if result.is_none() && self.shutdown.is_cancelled() {
@@ -370,7 +370,7 @@ async fn expected_vm(node: &Node, from: &Name, request: &StreamRequest) -> Resul
 /// The incoming process that waits for a VM's guest.
 async fn incoming_process(node: &Node, vm: &Object<Vm>) -> Result<Handle> {
     let handle = node.config.hypervisor.find(vm.meta.uid).await?;
-    let epoch_offset = u64::from(!vm.status.is_handed_over());
+    let epoch_offset = u64::from(!vm.status.is_switched_over());
     let epoch = vm.status.placement.as_ref().map(|placement| placement.epoch + epoch_offset);
     let absent = || Error::conflict(format!("no incoming process on node \"{}\"", node.name()));
     handle.filter(|it| Some(it.epoch) == epoch).ok_or_else(absent)

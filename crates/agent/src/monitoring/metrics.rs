@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use novacron_driver::Handle;
 use novacron_model::Time;
-use novacron_model::monitoring::metrics::{Counters, Figure, MetricHistory, Reading, TREND};
+use novacron_model::monitoring::metrics::{Counters, MetricHistory, MetricSample, Reading, TREND};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use uuid::Uuid;
 
@@ -47,7 +47,7 @@ struct Subject {
 struct LastSample {
     sampled_at: Instant,
     totals: Counters,
-    point: Figure,
+    point: MetricSample,
 }
 
 impl MetricsCollector {
@@ -131,7 +131,7 @@ impl MetricsCollector {
 }
 
 impl Subject {
-    fn now(&self) -> Option<Figure> {
+    fn now(&self) -> Option<MetricSample> {
         self.last.as_ref().map(|last| last.point)
     }
 
@@ -250,7 +250,7 @@ mod tests {
     }
 
     /// The current metrics after two samples taken five seconds apart.
-    fn after(first: Counters, second: Counters) -> Figure {
+    fn after(first: Counters, second: Counters) -> MetricSample {
         let metrics = MetricsCollector::default();
         metrics.set_process(handle(1).uid, Some(&handle(1)));
         let (begin, noon) = (Instant::now(), 1_800_000_000_000);

@@ -14,7 +14,7 @@ use novacron_model::storage::pool::{PoolSpec, PoolUsage};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
 use novacron_model::{Bytes, Name, Result};
-use novacron_storage::{Adopt, BackingImage};
+use novacron_storage::{BackingImage, ReceiveMode};
 pub use novacron_storage::{Claim, CopySource};
 use uuid::Uuid;
 
@@ -91,7 +91,7 @@ pub trait Pool: Send + Sync + 'static {
         &self,
         volume: &PoolVolumeRequest,
         file: ByteStream,
-        keep: Adopt,
+        keep: ReceiveMode,
     ) -> Result<()>;
     /// Prepares for a volume that a migration brings here. Removes a file from an earlier attempt
     /// of this migration; fails if any other file of the volume exists.

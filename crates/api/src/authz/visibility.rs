@@ -342,7 +342,7 @@ pub fn refuse_limited(caller: &Caller) -> ApiResult<()> {
     if limits(caller).is_none() {
         return Ok(());
     }
-    audit::denied(caller, "to let somebody in by a token with limits");
+    audit::denied(caller, "issuing a credential with a restricted token");
     let error = Error::new(
         Code::Denied,
         "a token restricted to a role or project cannot issue credentials",
@@ -374,13 +374,13 @@ fn issue(api: &Api, caller: &Caller, sight: &Visibility, spec: &Value) -> ApiRes
     if sight.rules(project.unwrap_or(AccessScope::System)) {
         return Ok(());
     }
-    audit::denied(caller, "a token for somebody else");
+    audit::denied(caller, "creating a token for another user");
     let message = "a token for another user must be restricted to a project that you administer";
     Err(Error::new(Code::Denied, message).hint("specify the project with `--only-project`").into())
 }
 
 fn beyond(caller: &Caller, who: &str) -> ApiError {
-    audit::denied(caller, &format!("to give more than he has: {who}"));
+    audit::denied(caller, &format!("privilege escalation: {who}"));
     Error::new(Code::Denied, format!("{who} more permissions than you have"))
         .hint("ask an administrator who has these permissions")
         .into()

@@ -75,7 +75,7 @@ fn run_admission<T>(
     // A worker has no replica and therefore no quota counters.
     if api.config.upstream.is_none() {
         quota::charge(&state, &mut admitted.txn, now)?;
-        data_key::keep_current(&state, &mut admitted.txn);
+        data_key::require_current_key(&state, &mut admitted.txn);
     }
     audit::record(api, caller, audited, &request, &mut admitted)?;
     Ok((admitted, value))

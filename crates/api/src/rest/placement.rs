@@ -65,7 +65,7 @@ pub fn explanation(api: &Api, target: Target<'_>) -> ApiResult<Explanation> {
 pub fn dry_run(api: &Api, node: &str) -> ApiResult<PlacementDryRun> {
     Typed::<Node>::OPERATIONS.check_name(node)?;
     let state = api.store.snapshot();
-    Ok(scheduler::without(&state, &object::expect::<Node>(&state, None, node)?)?)
+    Ok(scheduler::dry_run_node_failure(&state, &object::expect::<Node>(&state, None, node)?)?)
 }
 
 /// Where the VMs of a node would go if it were drained.

@@ -56,7 +56,7 @@ impl CloseReason {
 
     /// Formats the message that `what` was closed. It is an error if the credential is no longer
     /// valid.
-    pub fn into_message(&self, what: &str) -> Result<String> {
+    pub fn read_message(&self, what: &str) -> Result<String> {
         let sentence = format!("{what} was closed{}", self.suffix);
         if self.unauthenticated {
             return Err(Failure::new(DENIED, sentence).hint("reconnect with a valid token"));

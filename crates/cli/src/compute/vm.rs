@@ -1,7 +1,6 @@
 //! `novacron vm …`. All commands except `metrics` also work without the word `vm`.
 
 use clap::Subcommand;
-use novacron_model::monitoring::metrics::Figures;
 
 use crate::failure::Result;
 use crate::monitoring::metrics::{self, TopArgs};

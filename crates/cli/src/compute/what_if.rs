@@ -1,7 +1,7 @@
 //! `novacron what-if`: dry runs of a node failure or drain.
 
 use clap::Subcommand;
-use novacron_model::compute::placement::{Rehearsal, Rehearsed};
+use novacron_model::compute::placement::{DryRunVm, PlacementDryRun};
 
 use crate::cluster::node;
 use crate::failure::Result;
@@ -24,7 +24,7 @@ pub enum WhatIf {
     },
 }
 
-const VMS: &[Column<Rehearsed>] = &[
+const VMS: &[Column<DryRunVm>] = &[
     Column::new("VM", |entry| text(&entry.vm.name)),
     Column::new("Project", |entry| text(&entry.vm.project)),
     Column::new("Target", |entry| text(&entry.node)),
@@ -41,8 +41,8 @@ pub async fn run(session: &Session, what: WhatIf) -> Result<()> {
     session.print(&dry_run, format_dry_run)
 }
 
-fn format_dry_run(dry_run: &Rehearsal) -> String {
-    let Rehearsal { summary, vms } = dry_run;
+fn format_dry_run(dry_run: &PlacementDryRun) -> String {
+    let PlacementDryRun { summary, vms } = dry_run;
     if vms.is_empty() {
         return summary.clone();
     }
@@ -65,7 +65,7 @@ mod tests {
             let uid = uuid::Uuid::nil();
             json!({"kind": "vm", "name": name, "project": project, "uid": uid})
         };
-        let mut dry_run: Rehearsal = decode(&json!({
+        let mut dry_run: PlacementDryRun = decode(&json!({
             "summary": "1 of 2 VMs of node \"n1\" would fit on no other node", "vms": [
             {"vm": vm("db", "default"), "reason": "volume \"data\" is on node \"n1\""},
             {"vm": vm("web", "team"), "node": "n2"}]}))

@@ -75,7 +75,7 @@ fn verify_file(path: &Path, head: Option<Head>) -> Result<Verification> {
     for line in BufReader::new(file).lines() {
         let line = line.map_err(|error| unreadable(&error))?;
         let line: ChainEntry = serde_json::from_str(&line).map_err(|error| unreadable(&error))?;
-        verifier.look(&line);
+        verifier.check_entry(&line);
     }
     Ok(verifier.end())
 }

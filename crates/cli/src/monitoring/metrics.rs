@@ -3,7 +3,7 @@
 //! Requests use the deprecated `figures` paths, which servers of the previous release also serve.
 
 use clap::Args;
-use novacron_model::monitoring::metrics::{Figure, FigureSummary, Figures};
+use novacron_model::monitoring::metrics::{MetricSample, MetricSeries, MetricSummary};
 use novacron_model::{Kind, MilliCpu};
 use serde_json::Value;
 
@@ -24,7 +24,7 @@ pub struct TopArgs {
 }
 
 /// Columns of `top`: one row per VM or node.
-const TOP_COLUMNS: &[Column<FigureSummary>] = &[
+const TOP_COLUMNS: &[Column<MetricSummary>] = &[
     Column::new("Name", |item| text(&item.name)),
     Column::number("CPU", |item| cpu_percent(item.now.and_then(|now| now.cpu), item.cpus)),
     Column::number("CPUs", |item| text(&item.cpus)),
@@ -38,7 +38,7 @@ const TOP_COLUMNS: &[Column<FigureSummary>] = &[
 
 /// One sample, with the CPU count that its CPU usage refers to.
 struct Sample {
-    metrics: Figure,
+    metrics: MetricSample,
     cpus: u32,
 }
 
@@ -82,7 +82,7 @@ pub async fn print_last_hour<K: Kind>(
     if !session.is_table() {
         return session.report("", &metrics);
     }
-    let Figures { points, cpus, .. } = decode(&metrics)?;
+    let MetricSeries { points, cpus, .. } = decode(&metrics)?;
     if points.is_empty() {
         output::note(format!("no metrics in the last hour for {}", noun.display_name(name)));
         return Ok(());
@@ -98,7 +98,7 @@ async fn top(session: &Session, path: &str) -> Result<Vec<Value>> {
 }
 
 /// The newest sample of a VM or node, if it is reporting metrics.
-fn current(item: &Value) -> Option<Figure> {
+fn current(item: &Value) -> Option<MetricSample> {
     decode_field(item, "now").ok()
 }
 

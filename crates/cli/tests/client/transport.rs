@@ -139,8 +139,8 @@ async fn undecodable_object_does_not_break_a_list() {
     let mut newer = vm("b");
     newer["status"]["state"] = json!("hibernated");
     let items = json!([vm("a"), newer]);
-    let served = items.clone();
-    let server = Server::start(move |_| page(&served));
+    let listed = items.clone();
+    let server = Server::start(move |_| page(&listed));
     let result = run(&server, "list").await;
     assert_eq!(result.code, 0, "{result:?}");
     assert!(

@@ -8,11 +8,11 @@
 //! The desired state is a status section of the node. The planner takes one step per
 //! reconciliation. It makes the same requests as a user would, such as a migration, in one
 //! transaction with a record of the VM's original node
-//! ([`Away`](novacron_model::compute::vm::Away)). After a crash at any point, the next
+//! ([`DrainRecord`](novacron_model::compute::vm::DrainRecord)). After a crash at any point, the next
 //! reconciliation resumes from the stored state.
 
 use novacron_model::cluster::node::Maintenance;
-use novacron_model::compute::vm::StopOrder;
+use novacron_model::compute::vm::StopOptions;
 use novacron_model::request::DrainRequest;
 use novacron_model::task::Action;
 use novacron_model::{Error, Node, Object, Result, Task, Time, key};
@@ -63,7 +63,7 @@ pub fn drain(
         None => task::begin(request, &mut txn, Action::Drain, node, 0)?,
     };
     let since = before.map_or(request.now, |before| before.since);
-    let stop = body.stop.then(|| StopOrder { force: body.force, ..StopOrder::default() });
+    let stop = body.stop.then(|| StopOptions { force: body.force, ..StopOptions::default() });
     let desired = Maintenance { task, since, at_once, stop, returning: false };
     put_maintenance(request, txn, node, &desired, "node.drain", "is being drained")
 }

@@ -28,7 +28,7 @@ pub(crate) use recover::stop_awaiting;
 use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus, check_address};
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::{Error, Level, Member, Name, Node, Object, Result, Time};
-use novacron_store::version::{KNOWN, RECRUITS};
+use novacron_store::version::{KNOWN, WORKER_PROMOTION};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -233,7 +233,7 @@ fn check_role(
     if !role.may_vote() {
         check_other_voters(request.at, member, "spec.role")?;
     } else if !member.spec.replica {
-        version::require(request.at, RECRUITS, "promoting a worker")?;
+        version::require(request.at, WORKER_PROMOTION, "promoting a worker")?;
     }
     if role == MemberRole::Witness {
         remove::check_empty(request.at, txn, member.name())?;

@@ -43,11 +43,11 @@ impl WorkerPolicy {
 }
 
 impl ViewPolicy for WorkerPolicy {
-    fn begin(&self, at: &Snapshot) {
+    fn rebuild(&self, at: &Snapshot) {
         *self.lock() = Arc::new(GlobalObjects::of(at));
     }
 
-    fn hear(&self, at: &Snapshot, changes: &[Change]) -> bool {
+    fn apply_changes(&self, at: &Snapshot, changes: &[Change]) -> bool {
         let before = self.global_objects();
         if !changes.iter().any(|change| before.may_change(change)) {
             return false;

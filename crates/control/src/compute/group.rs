@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use novacron_model::compute::group::{GroupPlace, GroupPolicy, GroupStatus};
+use novacron_model::compute::group::{GroupPolicy, GroupStatus, GroupTopology};
 use novacron_model::request::Draft;
 use novacron_model::{Error, Group, Name, Node, Object, Result, Vm, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
@@ -104,23 +104,23 @@ fn location_index(group: Uuid) -> String {
     format!("beside:{group}")
 }
 
-fn domain_name(over: GroupPlace) -> &'static str {
+fn domain_name(over: GroupTopology) -> &'static str {
     match over {
-        GroupPlace::Node => "node",
-        GroupPlace::Zone => "zone",
+        GroupTopology::Node => "node",
+        GroupTopology::Zone => "zone",
     }
 }
 
-fn parse_location(location: &str, over: GroupPlace) -> Option<Name> {
+fn parse_location(location: &str, over: GroupTopology) -> Option<Name> {
     let (kind, name) = location.split_once('/')?;
     if kind == domain_name(over) { Name::new(name).ok() } else { None }
 }
 
 /// The node, or its zone, if it has one.
-pub(crate) fn location_of(node: &Object<Node>, over: GroupPlace) -> Option<&str> {
+pub(crate) fn location_of(node: &Object<Node>, over: GroupTopology) -> Option<&str> {
     match over {
-        GroupPlace::Node => Some(node.name()),
-        GroupPlace::Zone => node.spec.zone.as_ref().map(Name::as_str),
+        GroupTopology::Node => Some(node.name()),
+        GroupTopology::Zone => node.spec.zone.as_ref().map(Name::as_str),
     }
 }
 
@@ -131,7 +131,7 @@ pub(crate) fn rows<'a>(
 ) -> Vec<Row> {
     let mut rows = vec![row(index::NODE, node.name())];
     for group in groups {
-        let locations = [GroupPlace::Node, GroupPlace::Zone];
+        let locations = [GroupTopology::Node, GroupTopology::Zone];
         let locations =
             locations.into_iter().filter_map(|over| Some((over, location_of(node, over)?)));
         let name = location_index(group.meta.uid);

@@ -24,9 +24,10 @@ mod next;
 
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT, SWITCH};
 use novacron_model::compute::vm::{
-    Left, LeftFile, Migration, MigrationMethod, MigrationSide, MigrationStep, Placement, SideState,
+    LeftoverFile, Migration, MigrationCleanup, MigrationMethod, MigrationSide, MigrationStep,
+    Placement, SideState,
 };
-use novacron_model::task::{Migrated, Outcome, TaskState};
+use novacron_model::task::{MigrationReport, Outcome, TaskState};
 use novacron_model::{Error, Level, Name, Node, Object, Result, Task, Time, Vm, key};
 use novacron_store::{CommitError, Key, Snapshot, Txn, object};
 
@@ -231,31 +232,31 @@ pub(crate) fn request_cleanup(
     state: &Snapshot,
     vm_key: &str,
     from: &Name,
-    files: Vec<LeftFile>,
+    files: Vec<LeftoverFile>,
 ) -> Result<()> {
     let mut rows = vec![row(index::NODE, from)];
     rows.extend(files.iter().map(|file| row(index::POOL, &file.pool)));
-    let left = Left { node: from.clone(), files };
+    let left = MigrationCleanup { node: from.clone(), files };
     object::put_section(txn, state, vm_key, &format!("{LEFT}/{from}"), &left, rows)
 }
 
 pub(crate) fn note_arrival(
     txn: &mut Txn,
     vm: &Object<Vm>,
-    migrated: &Migrated,
+    migrated: &MigrationReport,
     now: Time,
 ) -> Result<()> {
-    let (reference, Migrated { from, to, .. }) = (vm.reference(), migrated);
+    let (reference, MigrationReport { from, to, .. }) = (vm.reference(), migrated);
     let text =
         format!("{} migrated from node \"{from}\" to node \"{to}\"", display_ref(&reference));
     let (level, kind, object) = (Level::Info, "vm.migrated", Some(reference));
     events::note(txn, now, EventDraft { actor: CONTROL, level, kind, object, text })
 }
 
-fn migration_summary(migration: &Migration) -> Migrated {
+fn migration_summary(migration: &Migration) -> MigrationReport {
     let Migration { from, to, forecast, .. } = migration.clone();
     let moves_memory = !migration.still && migration.failure.is_none();
-    Migrated {
+    MigrationReport {
         from,
         to,
         forecast,
@@ -280,7 +281,7 @@ fn finish_migration(
         let cleaned = |side: &MigrationSide| side.state == SideState::Back && side.error.is_none();
         let cleaned = observed.target.is_some_and(cleaned);
         if !cleaned && !is_removed(snapshot, &migration.to) {
-            request_cleanup(&mut txn, snapshot, vm_key, &migration.to, migration.copies())?;
+            request_cleanup(&mut txn, snapshot, vm_key, &migration.to, migration.target_files())?;
         }
     }
     let mut error = observed.failure();
@@ -297,7 +298,7 @@ fn finish_migration(
     let statistics = |side: Option<&MigrationSide>| side.and_then(|side| side.passage);
     let measured = statistics(observed.target).or(statistics(observed.source));
     let measured = measured.filter(|_| state == TaskState::Succeeded);
-    let mut migrated = Migrated { measured, ..migration_summary(migration) };
+    let mut migrated = MigrationReport { measured, ..migration_summary(migration) };
     // The migration may have finished before it switched to post-copy.
     migrated.method =
         migrated.method.map(|it| MigrationMethod { post_copy: migration.split, ..it });
@@ -374,7 +375,7 @@ pub(crate) fn abort_after_recovery(
 /// when it returns, but keeps its entry if it has files to delete.
 pub(crate) fn drop_lost_cleanup(state: &Snapshot, vm_key: &str, vm: &Object<Vm>) -> Option<Txn> {
     let mut txn = Txn::new();
-    for Left { node, files } in &vm.status.left {
+    for MigrationCleanup { node, files } in &vm.status.left {
         let is_fenced = files.is_empty() && fence::is_fenced(state, node);
         if is_fenced || is_removed(state, node) {
             txn.deletes.push(Key::from(key::section(vm_key, &format!("{LEFT}/{node}"))));

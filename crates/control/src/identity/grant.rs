@@ -1,6 +1,6 @@
 //! Grants (RBAC role bindings): a user's role on the system, an organization or a project.
 
-use novacron_model::identity::grant::{GRANTEE_INDEX, GrantSpec, GrantStatus, PLACE_INDEX};
+use novacron_model::identity::grant::{GRANT_SCOPE_INDEX, GRANTEE_INDEX, GrantSpec, GrantStatus};
 use novacron_model::request::Draft;
 use novacron_model::{Error, Grant, Meta, Name, Object, Project, ProjectName, Result, Role};
 use novacron_store::{Snapshot, Txn, object};
@@ -11,13 +11,13 @@ use crate::identity::{provider, user};
 use crate::index::{self, Row, row};
 use crate::tenancy::organization;
 
-/// The value of [`PLACE_INDEX`] of a grant on the whole system.
+/// The value of [`GRANT_SCOPE_INDEX`] of a grant on the whole system.
 const SYSTEM: &str = "system";
 
 /// Deletes the grants of a deleted user, organization or project, and the tokens limited to that
 /// project.
 pub(crate) fn forget(state: &Snapshot, txn: &mut Txn, uid: Uuid) {
-    for name in [GRANTEE_INDEX, PLACE_INDEX] {
+    for name in [GRANTEE_INDEX, GRANT_SCOPE_INDEX] {
         txn.deletes.extend(state.indexed(name, &uid.to_string(), ""));
     }
 }
@@ -98,10 +98,10 @@ pub(crate) fn scope_row(
     project: Option<&ProjectName>,
 ) -> Result<Row> {
     match (organization, project) {
-        (None, None) => Ok(row(PLACE_INDEX, SYSTEM)),
+        (None, None) => Ok(row(GRANT_SCOPE_INDEX, SYSTEM)),
         (Some(name), None) => {
             let (_, uid) = organization::kept_by(state, txn, name, "spec.organization")?;
-            Ok(row(PLACE_INDEX, &uid))
+            Ok(row(GRANT_SCOPE_INDEX, &uid))
         }
         (None, Some(name)) => {
             let found = object::get::<Project>(state, None, name.as_str())?;
@@ -109,7 +109,7 @@ pub(crate) fn scope_row(
                 Error::invalid("spec.project", format!("project \"{name}\" does not exist"))
             })?;
             require_unchanged(txn, None, &found);
-            Ok(row(PLACE_INDEX, &found.meta.uid))
+            Ok(row(GRANT_SCOPE_INDEX, &found.meta.uid))
         }
         (Some(_), Some(_)) => Err(Error::invalid("spec.project", "a grant has only one scope")
             .hint("omit the organization; the project name determines it")),

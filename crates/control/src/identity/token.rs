@@ -1,6 +1,6 @@
 //! Tokens: issuing, revocation and expiry. This module sees only the hash of a token's secret.
 
-use novacron_model::identity::grant::PLACE_INDEX;
+use novacron_model::identity::grant::GRANT_SCOPE_INDEX;
 use novacron_model::identity::token::{
     HASH_INDEX, TokenLimits, TokenPurpose, TokenSpec, TokenStatus,
 };
@@ -123,7 +123,7 @@ fn limits(state: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Ro
         return Err(Error::invalid("spec.project", message));
     };
     require_unchanged(txn, None, &project);
-    Ok(Some(row(PLACE_INDEX, &project.meta.uid)))
+    Ok(Some(row(GRANT_SCOPE_INDEX, &project.meta.uid)))
 }
 
 pub(crate) fn check_description(description: &str) -> Result<()> {

@@ -79,7 +79,7 @@ fn plan_node(state: &Snapshot, key: &str, now: Time, node_cache: &mut NodeCache)
 }
 
 fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
-    let mut related = maintenance::concerned(state);
+    let mut related = maintenance::affected_keys(state);
     // Also for a removed node: its objects no longer need to wait for its cleanup.
     related.extend(state.indexed(index::NODE, key.rsplit('/').next().unwrap_or_default(), ""));
     if state.get(key).is_some() {

@@ -57,7 +57,7 @@ impl Controlled for Group {
 }
 
 fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
-    let mut related = maintenance::concerned(state);
+    let mut related = maintenance::affected_keys(state);
     if state.get(key).is_some() {
         related.extend(waiting_peers(state, key));
     } else {

@@ -4,7 +4,7 @@ use novacron_model::identity::token::TokenPurpose;
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
 use novacron_model::{Grant, Provider, Role, Token, User};
 use novacron_store::object;
-use novacron_store::version::SHARING;
+use novacron_store::version::SSO_AND_KEY_ROTATION;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -38,7 +38,7 @@ impl Controlled for Token {
 
 impl Controlled for Provider {
     const HOOKS: Hooks = Hooks {
-        since: Since::Version(SHARING, "an identity provider"),
+        since: Since::Version(SSO_AND_KEY_ROTATION, "an identity provider"),
         planner: None,
         related: None,
         quota: QuotaUsage::None,

@@ -174,7 +174,7 @@ fn add_founder(at: &Snapshot, sight: &mut NodeView, pool: &str) {
     let section = key::section(pool, "founder");
     sight.add_record(at, &section);
     let founder = at.get(&section).map(|record| serde_json::from_str(record.value.get()));
-    if let Some(Ok(pool::Founder { node, .. })) = founder {
+    if let Some(Ok(pool::PoolInitializer { node, .. })) = founder {
         sight.add_record(at, &key::object::<Node>(None, node.as_str()));
     }
 }

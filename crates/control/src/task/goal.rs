@@ -62,7 +62,7 @@ pub(crate) fn of_vm(at: &At, home: &ProjectRef, task: &Object<Task>) -> Result<V
 pub(crate) fn of_volume(at: &At, home: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
     with::<Volume>(at, home, task, |task, volume| {
         if task.spec.action == Action::Detach {
-            return attachment::judge(at, home, task, volume);
+            return attachment::evaluate(at, home, task, volume);
         }
         if volume.status.location.is_none()
             && let Ok(SourceState::Failed(error)) = pending_image::of_volume(at, home, volume)
@@ -70,7 +70,7 @@ pub(crate) fn of_volume(at: &At, home: &ProjectRef, task: &Object<Task>) -> Resu
             return Verdict::Failed(error);
         }
         match task.spec.action {
-            Action::Attach => return attachment::judge(at, home, task, volume),
+            Action::Attach => return attachment::evaluate(at, home, task, volume),
             Action::Resize => return grown(task, volume),
             _ => {}
         }

@@ -118,7 +118,7 @@ fn step(state: &Snapshot, mut meter: Meter, holding: Holding, now: Time) -> Resu
     let (mut txn, key) = (Txn::new(), Key::from(format!("{METERS}{}", meter.hour.uid)));
     require_unchanged_record(&mut txn, state, key.as_str());
     for hour in ended.into_iter().filter(has_usage) {
-        txn.tell(STREAM, KEEP, &hour)?;
+        txn.append_entry(STREAM, KEEP, &hour)?;
     }
     if holding == Holding::default() && !has_usage(&meter.hour) {
         return Ok(Some(txn.delete(key)));

@@ -18,7 +18,7 @@ use novacron_model::{
     Code, Error, Kind, KindId, Level, Meta, Name, Object, ObjectRef, Organization, Project,
     ProjectName, Quota, Result, Time, User, Vm, key,
 };
-use novacron_store::version::SHARING;
+use novacron_store::version::SSO_AND_KEY_ROTATION;
 use novacron_store::{CounterAdd, Key, Precondition, Put, Snapshot as At, Txn, object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -361,7 +361,7 @@ fn check(at: &At, spec: &QuotaSpec) -> Result<()> {
         .chain(spec.soft.keys())
         .any(|what| matches!(what, QuotaResource::Users | QuotaResource::Grants))
     {
-        version::require(at, SHARING, "a quota of users or grants")?;
+        version::require(at, SSO_AND_KEY_ROTATION, "a quota of users or grants")?;
     }
     if spec.requests == Some(0) {
         return Err(Error::invalid(

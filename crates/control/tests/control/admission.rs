@@ -598,6 +598,6 @@ fn provisioned_is_the_total_size_of_the_volumes_in_a_pool() {
         world.create::<Volume>(name, json!({"pool": pool, "size": gib << 30})).unwrap();
     }
     let mut pool = world.get::<Pool>("fast");
-    Pool::complete(&world.at(), &mut pool);
+    Pool::complete(&world.snapshot(), &mut pool);
     assert_eq!(pool.status.provisioned, Some(Bytes::gib(6)));
 }

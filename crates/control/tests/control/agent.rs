@@ -1,6 +1,6 @@
 //! Fake agents that never fail: each pass reconciles every node.
 
-use novacron_model::compute::vm::runtime::OrdersDone;
+use novacron_model::compute::vm::runtime::CompletedRequests;
 use novacron_model::compute::vm::{
     Exit, ExitCause, Migration, MigrationSide, MigrationStep, Run, Runtime, SideState, VmState,
 };
@@ -152,7 +152,7 @@ pub fn work_on_vm(world: &mut World, vm: &Object<Vm>) -> bool {
         // The guest applies all live changes immediately.
         _ if keeps_running => before.hardware.clone().map(|mut hardware_now| {
             while let Some(change) = hardware_now.live_changes(&vm.spec.hardware()).first() {
-                hardware_now.follow(change);
+                hardware_now.apply_change(change);
             }
             hardware_now
         }),
@@ -164,7 +164,7 @@ pub fn work_on_vm(world: &mut World, vm: &Object<Vm>) -> bool {
         since: before.since,
         observed_generation: vm.meta.generation,
         epoch: placement.epoch,
-        done: OrdersDone {
+        done: CompletedRequests {
             restart: orders.restart,
             reset: orders.reset,
             restore: orders.restore,

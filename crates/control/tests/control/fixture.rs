@@ -121,7 +121,7 @@ impl World {
     pub fn commit(&mut self, txn: &Txn) -> Result<(), CommitError> {
         let mut next = State::clone(&self.state);
         let touched = next.apply(txn)?;
-        self.touched.extend(touched.families.into_iter().map(|change| change.family));
+        self.touched.extend(touched.objects.into_iter().map(|change| change.key));
         let mut again = next.clone();
         if again.apply(txn).is_ok() {
             assert_eq!(contents(&again), contents(&next), "applied twice: {txn:?}");

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use novacron_control::cluster::health::{LeaseTable, begin, is_current};
 use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus};
-use novacron_model::cluster::node::Absence;
 use novacron_model::cluster::node::NodeState::{self, Lost, Ready, Suspect, Unknown};
+use novacron_model::cluster::node::PlannedRestart;
 use novacron_model::{Member, Node, Object, Seconds};
 use novacron_store::{CommitError, Revision, Txn, object};
 use serde_json::json;
@@ -135,7 +135,7 @@ fn every_leader_honours_a_planned_absence() {
     let mut world = three_nodes();
     let mut leases = elect(&mut world, "a", secs(0));
     let lost = leases.evaluate_health(&world.snapshot(), "a", secs(6), world.now);
-    let absence = Absence { seconds: Seconds(60) };
+    let absence = PlannedRestart { seconds: Seconds(60) };
     world.report(&world.key::<Node>("b"), "absence", &absence);
     let too_late = lost.iter().find(|change| change.node == "b").unwrap();
     assert!(world.commit(&too_late.txn).is_err(), "the absence was announced first");

@@ -471,10 +471,10 @@ fn recovery_awaits_other_members_and_supersedes_their_epochs() {
     world.commit(&txn).unwrap();
     let after = world.get::<Vm>("web").status.placement.unwrap();
     assert_eq!(after.node, before.node);
-    assert!(after.is_of(before.epoch), "its guest keeps running");
+    assert!(after.owns_epoch(before.epoch), "its guest keeps running");
     for moved in 1..100 {
         let epoch = before.epoch + moved;
-        assert!(epoch < after.epoch && !after.is_of(epoch), "one that moved since does not");
+        assert!(epoch < after.epoch && !after.owns_epoch(epoch), "one that moved since does not");
     }
     let later = Time(world.now.0 + 3_600_000);
     assert!(begin_era(before.epoch, later) > after.epoch, "others may begin from the same state");

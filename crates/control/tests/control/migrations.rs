@@ -3,7 +3,7 @@
 use expect_test::expect;
 use novacron_control::compute::{capacity, vm};
 use novacron_control::{Admitted, Request, task};
-use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, Pace, SWITCH};
+use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, MigrationRates, SWITCH};
 use novacron_model::compute::vm::{MigrationMode, MigrationSide, MigrationStep, SideState};
 use novacron_model::request::{MigrateRequest, StopRequest};
 use novacron_model::{Bytes, Error, Group, Name, Object, Result, Seconds, Task, Vm, key};
@@ -201,7 +201,8 @@ fn rollback_does_not_wait_for_failed_cleanup() {
 fn report_measurements(world: &mut World, [memory, changes, line]: [u64; 3]) {
     let [memory, changes, line] = [memory, changes, line].map(Bytes::mib);
     let task = world.get::<Vm>("web").status.migration.unwrap().task;
-    let (pace, state) = (Some(Pace { memory, changes, line, disks: Bytes(0) }), SideState::Ready);
+    let (pace, state) =
+        (Some(MigrationRates { memory, changes, line, disks: Bytes(0) }), SideState::Ready);
     let report = MigrationSide { task, state, error: None, passage: None, pace };
     world.report(&world.key::<Vm>("web"), DEPARTURE, &report);
     report_side(world, ARRIVAL, SideState::Ready, None);

@@ -2,7 +2,7 @@
 
 use novacron_control::cluster::{maintenance, member};
 use novacron_control::compute::{capacity, vm};
-use novacron_model::compute::vm::{LeftFile, MigrationStep, VmState};
+use novacron_model::compute::vm::{LeftoverFile, MigrationStep, VmState};
 use novacron_model::request::{DrainRequest, MigrateRequest, StopRequest};
 use novacron_model::storage::pool::{PoolNode, PoolUsage};
 use novacron_model::{Bytes, Name, Node, Object, Pool, Result, Snapshot, Task, Vm, Volume};
@@ -79,7 +79,7 @@ fn disk_moves_with_the_vm_and_the_source_cleans_up() {
         assert_eq!(places(&world), "db: n2, its disk: fast on n2");
         let volume = world.get::<Volume>("db-root").meta.uid;
         let left = &world.get::<Vm>("db").status.left[0];
-        let file = LeftFile { volume, pool: Name::new("default").unwrap() };
+        let file = LeftoverFile { volume, pool: Name::new("default").unwrap() };
         assert_eq!((left.node.as_str(), &left.files[..]), ("n1", &[file][..]));
         world.run();
         assert_eq!(world.outcome(task), "succeeded");

@@ -155,8 +155,8 @@ fn migration_target_commits_only_the_prepared_switch() {
 /// The keys of the records that a node sees.
 fn visible_keys(world: &World, node: &str) -> BTreeSet<String> {
     let policy = WorkerPolicy::default();
-    policy.begin(&world.snapshot());
-    let view = policy.view_builder(node, Vec::new()).look(&world.snapshot());
+    policy.rebuild(&world.snapshot());
+    let view = policy.view_builder(node, Vec::new()).build(&world.snapshot());
     view.records().map(|record| record.key.to_string()).collect()
 }
 
@@ -195,8 +195,8 @@ fn a_worker_sees_tasks_about_snapshots_of_its_vms() {
 fn foreign_vm_with_a_local_guest_is_visible_by_uid() {
     let world = two_nodes();
     let policy = WorkerPolicy::default();
-    policy.begin(&world.snapshot());
+    policy.rebuild(&world.snapshot());
     let guests = ["web", "db"].map(|name| world.get::<Vm>(name).meta.uid.to_string());
-    let view = policy.view_builder("n1", guests.into()).look(&world.snapshot());
+    let view = policy.view_builder("n1", guests.into()).build(&world.snapshot());
     assert!(view.records().any(|record| record.key.as_str() == world.key::<Vm>("db")));
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use novacron_model::compute::vm::{MigrationMethod, Passage};
+use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
 use novacron_model::{Bytes, Error, Result};
 use uuid::Uuid;
 
@@ -100,7 +100,7 @@ pub struct MigrationProgress {
     /// The id of the [`MigrationParams`].
     pub id: Uuid,
     pub state: TransferState,
-    pub passage: Passage,
+    pub passage: MigrationStats,
     /// Estimated bytes remaining.
     pub left: Bytes,
     /// The number of active disk mirrors.

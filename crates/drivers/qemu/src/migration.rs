@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use novacron_model::compute::vm::{MigrationMethod, Passage};
+use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
@@ -313,12 +313,14 @@ pub(super) fn transfer(
     };
     if let TransferState::Disks { .. } = state {
         let (bytes, total) = (sum(|job| job.done), sum(|job| job.total));
-        let (passage, left) =
-            (Passage { bytes, ..Passage::default() }, Bytes(total.0.saturating_sub(bytes.0)));
+        let (passage, left) = (
+            MigrationStats { bytes, ..MigrationStats::default() },
+            Bytes(total.0.saturating_sub(bytes.0)),
+        );
         return MigrationProgress { id, state, passage, left, mirrors: mirrors.len() };
     }
     let ram = &info["ram"];
-    let passage = Passage {
+    let passage = MigrationStats {
         total_ms: number(&info["total-time"]),
         downtime_ms: number(&info["downtime"]),
         bytes: Bytes(number(&ram["transferred"])),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::FutureExt;
-use novacron_model::compute::vm::Passage;
+use novacron_model::compute::vm::MigrationStats;
 use novacron_model::{Bytes, Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -92,7 +92,7 @@ impl SimWorld {
             }
             guest.mirrors.insert(path.to_owned(), (id, MirrorState::Copying));
             let (state, left) = (TransferState::Disks { in_sync: false }, Bytes(0));
-            let passage = Passage::default();
+            let passage = MigrationStats::default();
             guest.transfer = Some(MigrationProgress { id, state, passage, left, mirrors: 0 });
             Ok(())
         })?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use novacron_model::compute::vm::{MigrationMethod, Passage};
+use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
 use novacron_model::{Bytes, Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -85,7 +85,7 @@ impl Migration for SimHypervisor {
                 return Err(guest.wrong_phase("cannot be migrated"));
             }
             let (state, left) = (TransferState::Active, guest.memory);
-            let passage = Passage { passes: 1, ..Passage::default() };
+            let passage = MigrationStats { passes: 1, ..MigrationStats::default() };
             guest.transfer = Some(MigrationProgress { id, state, passage, left, mirrors: 0 });
             Ok(guest.phase)
         })?;

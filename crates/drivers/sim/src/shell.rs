@@ -24,20 +24,20 @@ pub(super) struct Context<'a> {
 
 /// Runs one command; `None` when there is no such program.
 pub(super) fn run(argv: &[String], context: &Context<'_>) -> Option<Outcome> {
-    let (program, args) = argv.split_first()?;
+    let (program, arguments) = argv.split_first()?;
     let name = Path::new(program).file_name()?.to_str()?;
     let print = |text: String| Some(Outcome::of(0, text.into_bytes()));
     match name {
         "true" => Some(Outcome::of(0, Vec::new())),
         "false" => Some(Outcome::of(1, Vec::new())),
-        "echo" => print(format!("{}\n", args.join(" "))),
-        "uname" => print(uname(args, context.hostname)),
+        "echo" => print(format!("{}\n", arguments.join(" "))),
+        "uname" => print(uname(arguments, context.hostname)),
         "hostname" => print(format!("{}\n", context.hostname)),
         "id" => print("uid=0(root) gid=0(root) groups=0(root)\n".to_owned()),
         "env" => print(context.env.iter().flat_map(|line| [line.as_str(), "\n"]).collect()),
         "ls" => print(list(context.files)),
-        "cat" => Some(cat(args, context)),
-        "sh" | "bash" => shell(args, context),
+        "cat" => Some(cat(arguments, context)),
+        "sh" | "bash" => shell(arguments, context),
         _ => None,
     }
 }
@@ -46,20 +46,20 @@ fn list(files: &Files) -> String {
     files.keys().flat_map(|path| [path.to_string_lossy(), "\n".into()]).collect()
 }
 
-fn uname(args: &[String], hostname: &str) -> String {
-    if args.iter().any(|arg| arg == "-a") {
+fn uname(arguments: &[String], hostname: &str) -> String {
+    if arguments.iter().any(|arg| arg == "-a") {
         format!("Linux {hostname} 6.1.0-sim #1 SMP NovaCron x86_64 GNU/Linux\n")
     } else {
         "Linux\n".to_owned()
     }
 }
 
-fn cat(args: &[String], context: &Context<'_>) -> Outcome {
-    if args.is_empty() {
+fn cat(arguments: &[String], context: &Context<'_>) -> Outcome {
+    if arguments.is_empty() {
         return Outcome::of(0, context.stdin.to_vec());
     }
     let mut outcome = Outcome::of(0, Vec::new());
-    for path in args {
+    for path in arguments {
         let Some(bytes) = context.files.get(Path::new(path)) else {
             outcome.exit_code = 1;
             let line = format!("cat: {path}: No such file or directory\n");
@@ -72,22 +72,22 @@ fn cat(args: &[String], context: &Context<'_>) -> Outcome {
 }
 
 /// `sh -c SCRIPT`: commands split at `;`, words at blanks, and `exit N`.
-fn shell(args: &[String], context: &Context<'_>) -> Option<Outcome> {
-    let [flag, script, ..] = args else { return Some(Outcome::of(0, Vec::new())) };
+fn shell(arguments: &[String], context: &Context<'_>) -> Option<Outcome> {
+    let [flag, script, ..] = arguments else { return Some(Outcome::of(0, Vec::new())) };
     if flag != "-c" {
         return None;
     }
     let mut whole = Outcome::of(0, Vec::new());
     for command in script.split(';') {
-        let args: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
-        match args.first().map(String::as_str) {
+        let arguments: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
+        match arguments.first().map(String::as_str) {
             None => {}
             Some("exit") => {
-                let code = args.get(1).and_then(|code| code.parse().ok());
+                let code = arguments.get(1).and_then(|code| code.parse().ok());
                 whole.exit_code = code.unwrap_or(whole.exit_code);
                 break;
             }
-            Some(name) => match run(&args, context) {
+            Some(name) => match run(&arguments, context) {
                 Some(outcome) => whole.append(outcome),
                 None => whole.append(not_found(name)),
             },

@@ -59,7 +59,7 @@ pub async fn watch(
     let files = Files::new(dir, boot_id());
     let Some(mut own) = lock_slot(&files, slot).await? else { return Ok(()) };
     // A placeholder until the first complete lease is read.
-    let mut lease = Lease::asked_for(0, since_boot());
+    let mut lease = Lease::requested_at(0, since_boot());
     let (mut guests, mut idle) = (Vec::new(), 0);
     for tick in 0_u64.. {
         lease = files.lease().unwrap_or(lease);

@@ -57,7 +57,7 @@ async fn commit(store: &RaftStore, began: Instant, pace: Duration) -> Result<()>
             "object": {"kind": "vm", "project": "default", "name": format!("vm-{number}"), "uid": uid},
             "changes": [{"field": "spec.cpus", "before": 2, "after": 4}],
         });
-        txn.tell(audit::STREAM, audit::KEEP, &entry)?;
+        txn.append_entry(audit::STREAM, audit::KEEP, &entry)?;
         store.commit(txn).await?;
         Ok(())
     };

@@ -21,7 +21,7 @@ pub async fn start(node: &Node) -> Result<ServerHandle> {
     let server = novacron_api::serve(config, store, gateway)
         .await
         .with_context(|| format!("cannot serve on {}", node.config.api.listen))?;
-    node.role.peer_services().serve_api(server.for_members());
+    node.role.peer_services().serve_api(server.member_api());
     readiness.set(true);
     Ok(server)
 }
@@ -44,7 +44,7 @@ fn role_config(node: &Node) -> ApiConfig {
         }
         Role::Worker { worker, .. } => {
             let config = ApiConfig {
-                upwards: Some(worker.uplink.clone()),
+                upstream: Some(worker.uplink.clone()),
                 cluster: Arc::new(WorkerClusterApi(worker.uplink.clone())),
                 ..base_config(node, None)
             };

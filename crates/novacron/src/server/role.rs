@@ -66,9 +66,9 @@ impl Role {
                 sync_replica(data, member, store, force_listen).await
             }
             Self::Worker { store, .. } => {
-                if tokio::time::timeout(SYNC_WARNING_DELAY, store.filled()).await.is_err() {
+                if tokio::time::timeout(SYNC_WARNING_DELAY, store.wait_for_data()).await.is_err() {
                     warn!("waiting for a voter: none of the known voters responds");
-                    store.filled().await;
+                    store.wait_for_data().await;
                 }
                 Ok(())
             }

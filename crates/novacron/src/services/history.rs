@@ -119,7 +119,7 @@ struct PeerHistory<'a> {
 }
 
 impl Source for PeerHistory<'_> {
-    async fn lines(
+    async fn entries_after(
         &self,
         stream: Stream,
         after: u64,
@@ -127,7 +127,8 @@ impl Source for PeerHistory<'_> {
     ) -> novacron_model::Result<Vec<ChainEntry>> {
         let name = stream.name();
         let path = format!("/v1/history/{name}/export?after={after}&limit={limit}");
-        let text = novacron_api::ask(self.router, self.node, self.local_node, &path).await?;
+        let text =
+            novacron_api::get_from_node(self.router, self.node, self.local_node, &path).await?;
         let lines = serde_json::Deserializer::from_slice(&text).into_iter::<ChainEntry>();
         lines.collect::<Result<_, _>>().map_err(|error| Error::unavailable(error.to_string()))
     }
@@ -137,7 +138,7 @@ impl Source for PeerHistory<'_> {
 fn status_reporter(store: Arc<RaftStore>, node: String) -> impl Fn(MirrorStatus) + Send + Sync {
     move |status| {
         let (level, kind, text) = match status {
-            MirrorStatus::Fails(reason) => {
+            MirrorStatus::Failing(reason) => {
                 warn!(why = reason, "the PostgreSQL mirror is behind and will catch up");
                 let text =
                     format!("the PostgreSQL history mirror is behind and will catch up: {reason}");

@@ -106,7 +106,7 @@ fn prepare(backup: &Backup, staging: &Path) -> Result<()> {
     for (name, content) in &backup.head.files {
         let path = new.join(name);
         create_private_dir(path.parent().unwrap_or(&new))?;
-        backup_retention::write_whole(&path, |file| file.write_all(content))?;
+        backup_retention::write_atomically(&path, |file| file.write_all(content))?;
     }
     Membership::mark_restored(&new)?;
     backup.restore(&new.join("store"), &Options::default())?;

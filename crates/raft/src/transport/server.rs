@@ -12,7 +12,7 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use novacron_pki::{member_of, speaks_for_cluster};
+use novacron_pki::{is_replica_certificate, member_of};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -138,7 +138,7 @@ async fn serve_connection(
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the peer timed out");
     let stream = tokio::time::timeout(HANDSHAKE, tls.accept(stream)).await.map_err(timed_out)??;
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let has_replica = certificate.is_some_and(speaks_for_cluster);
+    let has_replica = certificate.is_some_and(is_replica_certificate);
     let caller = match certificate.map(member_of) {
         None => Caller::Anonymous,
         Some(Some(number)) => Caller::Member(number),

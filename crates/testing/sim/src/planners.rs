@@ -46,7 +46,7 @@ pub async fn run_planners(store: Arc<dyn Store>, clock: Arc<dyn Clock>) {
 fn enqueue_changes(store: &Arc<dyn Store>, changes: &[Change], queue: &mut BTreeSet<Key>) {
     let state = store.snapshot();
     for change in changes {
-        if let Change::Family { family: key, .. } | Change::Gone { family: key, .. } = change {
+        if let Change::Updated { key, .. } | Change::Removed { key, .. } = change {
             queue.extend(control::related(&state, key));
             queue.insert(key.clone());
         }

@@ -21,7 +21,7 @@ use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::{Live, step as steps};
 use novacron_model::{Bytes, Code, Error, Result};
 use novacron_storage::image::machine_in;
-use novacron_storage::{Adopt, BackingImage};
+use novacron_storage::{BackingImage, ReceiveMode};
 use uuid::Uuid;
 
 const TOTAL: Bytes = Bytes::gib(1024);
@@ -261,7 +261,7 @@ impl Pool for SimPool {
         if let Some(node) = &self.node {
             node.check_mounted()?;
         }
-        let used: u64 = self.all.lock().volumes.values().map(|size| size.0 / 10).checksum();
+        let used: u64 = self.all.lock().volumes.values().map(|size| size.0 / 10).sum();
         let free = Bytes(TOTAL.0.saturating_sub(used));
         Ok(PoolUsage { path: self.path.display().to_string(), total: TOTAL, free, error: None })
     }
@@ -366,7 +366,7 @@ impl Pool for SimPool {
         &self,
         volume: &PoolVolumeRequest,
         mut file: ByteStream,
-        keep: Adopt,
+        keep: ReceiveMode,
     ) -> Result<()> {
         let mut payload = Vec::new();
         while let Some(piece) = file.next().await {
@@ -378,7 +378,7 @@ impl Pool for SimPool {
         }
         let cut = |_| Error::unavailable("the stream of the volume's file ended early");
         let (size, disk): VolumePayload = serde_json::from_slice(&payload).map_err(cut)?;
-        let disk = if keep == Adopt::All { disk } else { SimDisk { written: 0, ..disk } };
+        let disk = if keep == ReceiveMode::All { disk } else { SimDisk { written: 0, ..disk } };
         self.all.lock().volumes.insert(volume.uid, size);
         if let Some(world) = &self.all.world {
             world.put_disk(&self.path_of(volume.uid, volume.format), Some(disk));

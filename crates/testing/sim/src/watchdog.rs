@@ -111,7 +111,7 @@ impl FencingWatchdog for SimWatchdog {
         !self.0.lock().guests.is_empty()
     }
 
-    fn has_ended(&self, guest: &Handle) -> bool {
+    fn was_fenced(&self, guest: &Handle) -> bool {
         self.0.lock().killed.contains(guest)
     }
 }

@@ -17,7 +17,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use novacron_driver::{Duplex as GuestStream, Mirror, TransferState};
 use novacron_driver::{Handle, Hypervisor};
-use novacron_model::compute::vm::{Migration, Passage, SideState};
+use novacron_model::compute::vm::{Migration, MigrationStats, SideState};
 use novacron_model::{Bytes, Error, Name, Object, Result, Vm};
 use novacron_store::{Key, object};
 use tokio::io::{self, AsyncWriteExt};
@@ -50,7 +50,7 @@ impl Mirrors {
 
     /// Adds a mirror and returns when both sides have started.
     pub async fn add(&mut self, mirror: Mirror, mut remote: Box<dyn Duplex>) -> Result<()> {
-        let Mirror { mut line, begun } = mirror;
+        let Mirror { stream: mut line, started: begun } = mirror;
         let relay = async move {
             // Both hypervisors see how the stream ended.
             let _ = transfer_disks(&mut line, &mut remote).await;
@@ -74,19 +74,21 @@ impl Mirrors {
         &mut self,
         hypervisor: &dyn Hypervisor,
         handle: &Handle,
-    ) -> Result<Passage> {
+    ) -> Result<MigrationStats> {
         if self.relays.is_empty() {
-            return Ok(Passage::default());
+            return Ok(MigrationStats::default());
         }
         let begun = self.begun;
         let in_sync = async {
             loop {
                 let transfer = hypervisor.observe(handle).await?.transfer;
                 match transfer.map(|transfer| (transfer.state, transfer.passage)) {
-                    Some((TransferState::Disks { alike: true }, statistics)) => {
-                        return Ok(Passage { total_ms: millis(begun), ..statistics });
+                    Some((TransferState::Disks { in_sync: true }, statistics)) => {
+                        return Ok(MigrationStats { total_ms: millis(begun), ..statistics });
                     }
-                    Some((TransferState::Disks { alike: false }, _)) => sleep(POLL_INTERVAL).await,
+                    Some((TransferState::Disks { in_sync: false }, _)) => {
+                        sleep(POLL_INTERVAL).await;
+                    }
                     Some((TransferState::Failed(why), _)) => return Err(Error::unavailable(why)),
                     _ => return Err(Error::conflict("the guest is no longer running")),
                 }
@@ -126,7 +128,7 @@ async fn send_each_file(
     guard: &TransferGuard,
     target: &TargetClient,
     files: &[DiskFile],
-) -> Result<Passage> {
+) -> Result<MigrationStats> {
     let (begun, mut sent) = (Instant::now(), 0);
     let total = files.iter().map(|file| file.used.0).sum();
     let broken = |error: io::Error| {
@@ -147,7 +149,7 @@ async fn send_each_file(
             return Err(error);
         }
     }
-    Ok(Passage { total_ms: millis(begun), downtime_ms: 0, bytes: Bytes(sent), passes: 1 })
+    Ok(MigrationStats { total_ms: millis(begun), downtime_ms: 0, bytes: Bytes(sent), passes: 1 })
 }
 
 /// Receives a disk mirror from node `from`, if its VM is expected.
@@ -222,7 +224,7 @@ async fn rolled_back(node: &Node, request: &StreamRequest) {
         let vm = object::by_key::<Vm>(&node.store.snapshot(), request.vm.as_str());
         let migration = vm.ok().flatten().and_then(|vm| vm.status.migration);
         let migration = migration.filter(|migration| migration.task == request.task);
-        if migration.is_none_or(|migration| !migration.step.is_going()) {
+        if migration.is_none_or(|migration| !migration.step.is_in_progress()) {
             return;
         }
     }

@@ -21,7 +21,7 @@ use novacron_driver::{
     Streams, TransferState,
 };
 use novacron_driver::{Handle, Hypervisor};
-use novacron_model::compute::vm::{Migration, Passage};
+use novacron_model::compute::vm::{Migration, MigrationStats};
 use novacron_model::{Code, Error, Name, Result};
 use novacron_store::Key;
 use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -58,7 +58,7 @@ pub(crate) fn send_memory(
     migration: &Migration,
     (handle, params): (Handle, MigrationParams),
     disks: Vec<(Uuid, PathBuf)>,
-    seeded: Passage,
+    seeded: MigrationStats,
 ) {
     let source = Source::begin(node, key, migration, handle);
     node.spawn(async move {
@@ -101,8 +101,8 @@ impl Source {
         &self,
         params: &MigrationParams,
         disks: &[(Uuid, PathBuf)],
-        seeded: Passage,
-    ) -> Result<Passage> {
+        seeded: MigrationStats,
+    ) -> Result<MigrationStats> {
         let capability = migration_capability(&*self.hypervisor)?;
         let mut mirrors = Mirrors::begin();
         for (disk, path) in disks {
@@ -118,13 +118,13 @@ impl Source {
         mirrors.run_with(rest).await
     }
 
-    async fn resume_post_copy(&self) -> Result<Passage> {
+    async fn resume_post_copy(&self) -> Result<MigrationStats> {
         let started = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
             match self.reconnect().await {
                 // The target may already have the serial history.
-                Ok(link) => return self.run_link(link, Passage::default(), 0).await,
+                Ok(link) => return self.run_link(link, MigrationStats::default(), 0).await,
                 Err(error) if started.elapsed() > SERVE_TIMEOUT => {
                     return Err(Error::new(Code::Timeout, error.message));
                 }
@@ -148,7 +148,12 @@ impl Source {
         })
     }
 
-    async fn run_link(&self, link: Link, before: Passage, history: u64) -> Result<Passage> {
+    async fn run_link(
+        &self,
+        link: Link,
+        before: MigrationStats,
+        history: u64,
+    ) -> Result<MigrationStats> {
         tokio::select! {
             statistics = self.report_progress(link.control, before, history) => statistics,
             error = self.pipe(link.streams) => Err(error),
@@ -177,9 +182,9 @@ impl Source {
     async fn report_progress(
         &self,
         mut control: Box<dyn Duplex>,
-        before: Passage,
+        before: MigrationStats,
         history: u64,
-    ) -> Result<Passage> {
+    ) -> Result<MigrationStats> {
         let mut transfer = self.wait_for_change(&mut control, TransferState::Active).await?;
         transfer.passage.downtime_ms =
             transfer.passage.downtime_ms.max(self.halted().map_or(0, millis));
@@ -266,7 +271,7 @@ pub(super) async fn receive_control(
             tracing::warn!(vm = %request.vm, %error, "serial console history was lost");
         }
         let statistics =
-            Passage { downtime_ms: halted.downtime_ms, ..read_json(&mut control).await? };
+            MigrationStats { downtime_ms: halted.downtime_ms, ..read_json(&mut control).await? };
         guard.record_halt(HaltNotice { passage: statistics, ..halt_notice });
         Ok(())
     };

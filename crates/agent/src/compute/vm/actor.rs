@@ -191,7 +191,8 @@ impl Actor {
     ) -> Result<Observations> {
         // The stored handle may name another node's process, from before the guest came here.
         let placement = vm.status.placement.as_ref().filter(|_| self.epoch.is_some());
-        let is_current = |handle: &Handle| placement.is_some_and(|now| now.is_of(handle.epoch));
+        let is_current =
+            |handle: &Handle| placement.is_some_and(|now| now.owns_epoch(handle.epoch));
         let stored = observe::handle(&self.runtime);
         let known = self.started_handle.take().or_else(|| stored.clone().filter(is_current));
         let process = observe::guest(&self.node, vm.meta.uid, known.clone()).await?;
@@ -301,7 +302,7 @@ impl Actor {
         migration_state.prepared =
             state.get(&key::section(self.slot.object_key().as_str(), SWITCH)).is_some();
         let has_stream = migration_state.transferring
-            && (migration_state.halt_notice.is_some() || !vm.status.is_handed_over());
+            && (migration_state.halt_notice.is_some() || !vm.status.is_switched_over());
         let pre_copy = vm.status.migration.as_ref().is_some_and(|migration| !migration.split);
         let is_starved =
             !pre_copy && !has_stream && guest.is_some_and(|guest| guest.observed.partial);

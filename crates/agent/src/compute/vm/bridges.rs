@@ -1,7 +1,7 @@
 //! Observes a guest's NICs, and checks whether a bridge on this node is usable.
 
 use novacron_driver::Handle;
-use novacron_driver::{BRIDGES_NEED, NicLink, NicPort};
+use novacron_driver::{BRIDGES_NEED_ROOT, NicLink, NicPort};
 use novacron_model::{Error, Object, Result, Vm};
 use novacron_store::{Key, Snapshot};
 
@@ -13,7 +13,7 @@ use crate::node::Node;
 pub(crate) async fn check(node: &Node, bridge: &str) -> Result<()> {
     let checked = match node.config.hypervisor.bridges() {
         Some(bridges) => bridges.check(bridge).await,
-        None => Err(Error::unsupported(BRIDGES_NEED)
+        None => Err(Error::unsupported(BRIDGES_NEED_ROOT)
             .hint("run the node's server as root, or use a network of kind user")),
     };
     checked.map_err(|error| Error { message: with_node_name(node, &error.message), ..error })
@@ -44,22 +44,22 @@ async fn observe_nics(
     let ports = ports(state, key, vm)?;
     let uses_bridge = ports.iter().any(|port| port.bridge.is_some());
     let plugs = match node.config.hypervisor.bridges() {
-        Some(bridges) if uses_bridge => bridges.plugs(handle, &ports).await?,
+        Some(bridges) if uses_bridge => bridges.nic_links(handle, &ports).await?,
         // An earlier daemon had the privileges for bridges; this one does not.
         None if uses_bridge => {
             let lost = |port: &NicPort| match port.bridge {
-                Some(_) => NicLink::Cut(BRIDGES_NEED.to_owned()),
-                None => NicLink::In,
+                Some(_) => NicLink::Unavailable(BRIDGES_NEED_ROOT.to_owned()),
+                None => NicLink::Attached,
             };
             ports.iter().map(lost).collect()
         }
-        _ => vec![NicLink::In; ports.len()],
+        _ => vec![NicLink::Attached; ports.len()],
     };
     let nic = |(port, plug): (NicPort, NicLink)| Nic {
         mac: port.mac.map(|byte| format!("{byte:02x}")).join(":"),
         bridge: port.bridge,
         plug: match plug {
-            NicLink::Cut(reason) => NicLink::Cut(with_node_name(node, &reason)),
+            NicLink::Unavailable(reason) => NicLink::Unavailable(with_node_name(node, &reason)),
             plug => plug,
         },
     };

@@ -21,7 +21,7 @@ use super::{migration, policy, running, stopped};
 pub fn decide(view: &View<'_>) -> Decision {
     let placement = view.vm.status.placement.clone().unwrap_or_default();
     let is_older = |guest: &Guest| {
-        let still_valid = view.is_placed_here() && placement.is_of(guest.handle.epoch);
+        let still_valid = view.is_placed_here() && placement.owns_epoch(guest.handle.epoch);
         guest.handle.epoch < placement.epoch && !still_valid
     };
     if view.guest.is_some_and(is_older) && !migration::is_serving_memory(view) {

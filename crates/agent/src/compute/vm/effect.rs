@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
-use novacron_driver::{BRIDGES_NEED, Control, NicPort};
+use novacron_driver::{BRIDGES_NEED_ROOT, Control, NicPort};
 use novacron_driver::{Handle, Machine, Stop};
 use novacron_model::compute::vm::{Disk, Protocol, Runtime};
 use novacron_model::{Error, Object, Result, Snapshot as VmSnapshot, Vm};
@@ -158,8 +158,8 @@ async fn plug(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let nics = bridges::ports(state, key, vm)?;
     match node.config.hypervisor.bridges() {
-        Some(bridges) => bridges.plug(live_handle(context)?, &nics).await,
-        None => Err(Error::unsupported(BRIDGES_NEED)),
+        Some(bridges) => bridges.attach_nics(live_handle(context)?, &nics).await,
+        None => Err(Error::unsupported(BRIDGES_NEED_ROOT)),
     }
 }
 
@@ -251,7 +251,7 @@ mod tests {
             cpu: None,
             memory: Bytes::mib(16),
             cells: Vec::new(),
-            seats: None,
+            affinity: None,
             boot: Boot::Firmware,
             drives: Vec::new(),
             cdroms: Vec::new(),

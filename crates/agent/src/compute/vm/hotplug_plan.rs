@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use novacron_model::compute::vm::{
-    BegunChange, Disk, Hardware, LiveChange, RefusedChange, Runtime,
+    Disk, Hardware, LiveChange, RefusedChange, Runtime, StartedChange,
 };
 use novacron_model::{Code, Error};
 
@@ -48,7 +48,7 @@ pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange>
     if let LiveChange::Attach(disk) = &change {
         runtime.plugging = Some(disk.clone());
     }
-    if let Some(begun) = BegunChange::of(&change) {
+    if let Some(begun) = StartedChange::of(&change) {
         runtime.begun.retain(|other| other.device() != begun.device());
         runtime.begun.push(begun);
     }
@@ -82,7 +82,7 @@ fn pending_changes(runtime: &mut Runtime, wanted: &Hardware) -> Option<Vec<LiveC
     if changes.contains(&attach) {
         return Some(changes);
     }
-    hardware.follow(&attach);
+    hardware.apply_change(&attach);
     runtime.plugging = None;
     Some(hardware.live_changes_after(begun, wanted))
 }
@@ -182,7 +182,7 @@ pub fn record_result(
             // This change may have freed resources for the refused ones.
             local_state.refused.clear();
             if let Some(hardware) = &mut runtime.hardware {
-                hardware.follow(change);
+                hardware.apply_change(change);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Which parts of the previous node's runtime report carry over to the next node. Pure.
 
-use novacron_model::compute::vm::{OrdersDone, Runtime};
+use novacron_model::compute::vm::{CompletedRequests, Runtime};
 use novacron_model::{Object, Vm};
 
 /// An actor's initial runtime. It is the last report if that belongs to this placement, or if the
@@ -12,8 +12,8 @@ pub(super) fn for_vm(vm: &Object<Vm>) -> Runtime {
     if !placement.is_some_and(|current| last.is_stale(current)) {
         return last;
     }
-    let done = OrdersDone { hold: 0, ..last.done };
-    if vm.status.is_handed_over() {
+    let done = CompletedRequests { hold: 0, ..last.done };
+    if vm.status.is_switched_over() {
         return Runtime { done, ..last };
     }
     Runtime { observed_generation: last.observed_generation, done, ..Runtime::default() }

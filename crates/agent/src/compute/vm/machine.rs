@@ -102,7 +102,7 @@ pub(crate) async fn build(
         cpu: None,
         memory: vm.spec.memory,
         cells: affinity::cells(&node.config.host.cells, vm),
-        seats: affinity::for_new_guest(node, state, vm),
+        affinity: affinity::for_new_guest(node, state, vm),
         boot: boot(node, state, key, vm).await?,
         drives: drives(node, state, key, vm, &vm.spec.disks).await?,
         cdroms: cdroms(node, state, key, vm).await?,

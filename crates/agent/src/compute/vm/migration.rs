@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use novacron_driver::Phase;
 use novacron_driver::{MigrationProgress, TransferState};
-use novacron_model::compute::vm::{Migration, MigrationSide, MigrationStep, Passage, SideState};
+use novacron_model::compute::vm::{
+    Migration, MigrationSide, MigrationStats, MigrationStep, SideState,
+};
 use novacron_model::task::{Live, step};
 use novacron_model::{Error, Name, Object, Vm};
 
@@ -67,8 +69,8 @@ pub fn is_serving_memory(view: &View<'_>) -> bool {
 /// restarts from its disks instead, as does a guest that was halted for post-copy.
 fn roll_back(view: &View<'_>, guest: &Guest) -> Decision {
     let epoch = view.vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
-    let recovered = guest.observed.phase == Phase::Sent && guest.handle.epoch < epoch;
-    let halted = guest.observed.phase == Phase::Serving;
+    let recovered = guest.observed.phase == Phase::Migrated && guest.handle.epoch < epoch;
+    let halted = guest.observed.phase == Phase::PostCopySource;
     let effect = if recovered || halted { Effect::Destroy } else { Effect::RollBack };
     unchanged(view, Step::Do(effect))
 }
@@ -77,7 +79,8 @@ fn roll_back(view: &View<'_>, guest: &Guest) -> Decision {
 pub fn is_incoming(node: &Name, vm: &Object<Vm>) -> bool {
     let placement = vm.status.placement.as_ref();
     let is_here = placement.is_some_and(|placement| placement.node.as_ref() == Some(node));
-    let targets_node = |migration: &Migration| migration.to == *node && migration.step.is_going();
+    let targets_node =
+        |migration: &Migration| migration.to == *node && migration.step.is_in_progress();
     !is_here && vm.status.migration.as_ref().is_some_and(targets_node)
 }
 
@@ -102,14 +105,14 @@ pub fn progress(migration: &Migration, guest: Option<&Guest>, file_progress: (u6
         }
         (MigrationStep::Copy, _) => so_far(step::COPY_MEMORY),
         (MigrationStep::Resume, _) if migration.split => so_far(step::FETCH_MEMORY),
-        (MigrationStep::PostCopy | MigrationStep::Resume, _) => Live::at(step::HAND_OVER, 0, 0),
-        (MigrationStep::Undo | MigrationStep::Release, _) => Live::at(step::TAKE_BACK, 0, 0),
+        (MigrationStep::PostCopy | MigrationStep::Resume, _) => Live::at(step::SWITCHOVER, 0, 0),
+        (MigrationStep::Undo | MigrationStep::Release, _) => Live::at(step::ROLL_BACK, 0, 0),
     }
 }
 
 fn source(view: &View<'_>, migration: &Migration) -> Decision {
     let reporter = Reporter::new(view, migration, Side::Source);
-    let has_halted = view.guest.is_none_or(|guest| guest.observed.phase == Phase::Serving);
+    let has_halted = view.guest.is_none_or(|guest| guest.observed.phase == Phase::PostCopySource);
     if migration.step == MigrationStep::PostCopy && has_halted {
         return post_copy::source(&reporter);
     }
@@ -120,7 +123,7 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
         return offline::source(view, &reporter);
     }
     match (migration.step, view.guest) {
-        (step, None) if step.is_going() => reporter.report_failure(guest_exited()),
+        (step, None) if step.is_in_progress() => reporter.report_failure(guest_exited()),
         (MigrationStep::Prepare, Some(guest)) => prepare_source(view, guest, &reporter),
         (MigrationStep::Snapshots, _) => offline::send_files(&reporter, SideState::Seeded),
         (MigrationStep::Copy | MigrationStep::PostCopy, Some(guest)) => {
@@ -205,7 +208,8 @@ fn needs_rollback(guest: &Guest, transfer: Option<&MigrationProgress>) -> bool {
     let active = |transfer: &MigrationProgress| {
         transfer.state == TransferState::Active || transfer.mirrors > 0
     };
-    matches!(guest.observed.phase, Phase::Sent | Phase::Serving) || transfer.is_some_and(active)
+    matches!(guest.observed.phase, Phase::Migrated | Phase::PostCopySource)
+        || transfer.is_some_and(active)
 }
 
 fn target(view: &View<'_>, migration: &Migration) -> Decision {
@@ -252,7 +256,7 @@ fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision 
     if let Some(error) = post_copy::starved(reporter) {
         return reporter.report_failure(error);
     }
-    if guest.observed.phase == Phase::Arriving {
+    if guest.observed.phase == Phase::Incoming {
         let ready = reporter.report_state(SideState::Ready);
         // No event signals that the device state of a post-copy has arrived, so poll.
         let soon =
@@ -329,7 +333,7 @@ impl<'a> Reporter<'a> {
 
     /// A local failure that requires the migration to be rolled back.
     fn local_error(&self) -> Option<Error> {
-        let going = self.migration.step.is_going();
+        let going = self.migration.step.is_in_progress();
         let (task, error) = self.view.local_state.migration.local_error.as_ref()?;
         (going && *task == self.migration.task).then(|| error.clone())
     }
@@ -356,7 +360,7 @@ impl<'a> Reporter<'a> {
         &self,
         state: SideState,
         error: Option<Error>,
-        statistics: Option<Passage>,
+        statistics: Option<MigrationStats>,
     ) -> Decision {
         let task = self.migration.task;
         let report = MigrationSide { task, state, error, passage: statistics, pace: None };

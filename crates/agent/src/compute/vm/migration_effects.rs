@@ -5,7 +5,7 @@ use std::time::Duration;
 use novacron_driver::{Handle, Machine};
 use novacron_driver::{Migration as MigrationCapability, MigrationParams};
 use novacron_model::compute::vm::migration::{
-    ARRIVAL, DEPARTURE, HAND_OVER_MS, LEFT, Pace, SWITCH,
+    ARRIVAL, DEPARTURE, LEFT, MigrationRates, SWITCH, SWITCHOVER_MS,
 };
 use novacron_model::compute::vm::{Migration, MigrationSide, Run, SideState, VmState};
 use novacron_model::{Bytes, Error, Object, Result, Vm, key};
@@ -78,7 +78,7 @@ pub(super) async fn measure(context: EffectContext<'_>) -> Result<()> {
     report_side(context, Side::Source, &side_report).await
 }
 
-async fn pace(context: EffectContext<'_>, files: &[DiskFile]) -> Result<Pace> {
+async fn pace(context: EffectContext<'_>, files: &[DiskFile]) -> Result<MigrationRates> {
     let EffectContext { node, key, vm, .. } = context;
     let migration = migration(vm)?;
     // A file that is sent ahead for its snapshots is sent at most twice.
@@ -86,21 +86,21 @@ async fn pace(context: EffectContext<'_>, files: &[DiskFile]) -> Result<Pace> {
     let disks = Bytes(sent.map(|file| file.used.0).sum());
     let throughput = migration_transport::measure_throughput(node, key, migration).await?;
     if migration.still {
-        return Ok(Pace { memory: Bytes(0), changes: Bytes(0), line: throughput, disks });
+        return Ok(MigrationRates { memory: Bytes(0), changes: Bytes(0), line: throughput, disks });
     }
     let handle = live_handle(context)?;
     let negligible = Bytes(
         migration.bandwidth.map_or(throughput, |limit| limit.min(throughput)).0
             / NEGLIGIBLE_DIRTY_DIVISOR,
     );
-    let dirty_rate = migration_capability(node)?.changes(handle, negligible).await?;
+    let dirty_rate = migration_capability(node)?.measure_dirty_rate(handle, negligible).await?;
     // Memory that the guest has never touched is not sent.
     let touched = match node.config.hypervisor.metrics() {
         Some(metrics) => metrics.totals(handle).await?.and_then(|totals| totals.memory),
         None => None,
     };
     let memory = touched.map_or(migration.memory, |touched| touched.min(migration.memory));
-    Ok(Pace { memory, changes: dirty_rate, line: throughput, disks })
+    Ok(MigrationRates { memory, changes: dirty_rate, line: throughput, disks })
 }
 
 /// Starts sending the guest in the background.
@@ -113,13 +113,13 @@ pub(super) async fn send(context: EffectContext<'_>) -> Result<()> {
     for file in &files {
         disks.push((file.uid, file.pool.volume(file.uid, file.format).await?));
     }
-    let longest = migration.max_downtime_ms.saturating_sub(HAND_OVER_MS).max(1);
+    let longest = migration.max_downtime_ms.saturating_sub(SWITCHOVER_MS).max(1);
     let pause = migration.pause_ms.map_or(longest, |pause| pause.clamp(1, longest));
     let params = MigrationParams {
         id: migration.task,
-        pause: Duration::from_millis(pause),
-        longest_pause: Duration::from_millis(longest),
-        slow_down: !migration.calm && !migration.method.post_copy,
+        downtime: Duration::from_millis(pause),
+        max_downtime: Duration::from_millis(longest),
+        auto_converge: !migration.calm && !migration.method.post_copy,
         method: migration.method,
         bandwidth: migration.bandwidth,
     };
@@ -149,7 +149,7 @@ pub(super) async fn send_files(context: EffectContext<'_>) -> Result<()> {
 
 pub(super) async fn start_post_copy(context: EffectContext<'_>) -> Result<()> {
     context.node.transfers.note_halt(context.vm.meta.uid);
-    migration_capability(context.node)?.split(live_handle(context)?).await
+    migration_capability(context.node)?.start_post_copy(live_handle(context)?).await
 }
 
 pub(super) fn resume_post_copy(context: EffectContext<'_>) -> Result<()> {

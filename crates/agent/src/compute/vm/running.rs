@@ -5,7 +5,7 @@ use std::time::Duration;
 use novacron_driver::NicLink;
 use novacron_driver::{Phase, Stop};
 use novacron_model::compute::vm::VmState;
-use novacron_model::compute::vm::{ExitCause, Failure, NicState, Run, Runtime, StopOrder};
+use novacron_model::compute::vm::{ExitCause, Failure, NicState, Run, Runtime, StopOptions};
 use novacron_model::task::Action;
 use novacron_model::{Code, Error};
 
@@ -61,7 +61,7 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
         None => {}
     }
     record_stable_state(&mut runtime, view, guest);
-    let unplugged = view.nics.iter().any(|nic| nic.plug == NicLink::Out);
+    let unplugged = view.nics.iter().any(|nic| nic.plug == NicLink::Detached);
     let plug_in = unplugged.then(|| reattach_nics(view));
     if plug_in == Some(Duration::ZERO) {
         return Decision { runtime, then: Step::Do(Effect::AttachNics) };
@@ -137,11 +137,11 @@ fn record_nics(runtime: &mut Runtime, view: &View<'_>) {
         mac: nic.mac.clone(),
         bridge: nic.bridge.clone(),
         unplugged: match &nic.plug {
-            NicLink::In => None,
-            NicLink::Out => {
+            NicLink::Attached => None,
+            NicLink::Detached => {
                 Some(last_error.unwrap_or("it was detached from its bridge").to_owned())
             }
-            NicLink::Cut(reason) => Some(reason.clone()),
+            NicLink::Unavailable(reason) => Some(reason.clone()),
         },
     };
     runtime.nics = view.nics.iter().map(state).collect();
@@ -193,13 +193,13 @@ fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -
 }
 
 /// How to stop the guest. A host shutdown overrides a longer timeout of the user's.
-fn effective_stop_options(view: &View<'_>, why: StopReason) -> StopOrder {
+fn effective_stop_options(view: &View<'_>, why: StopReason) -> StopOptions {
     let own = view.vm.status.orders.stop;
     match view.hold.map(|hold| hold.stop) {
         None => own,
         Some(stop) if why == StopReason::Hold => stop,
         Some(stop) => {
-            StopOrder { timeout: own.timeout.min(stop.timeout), force: own.force || stop.force }
+            StopOptions { timeout: own.timeout.min(stop.timeout), force: own.force || stop.force }
         }
     }
 }
@@ -215,7 +215,7 @@ fn give_up(
     view: &View<'_>,
     guest: &Guest,
     why: StopReason,
-    stop_options: StopOrder,
+    stop_options: StopOptions,
 ) {
     let seconds = stop_options.timeout.0;
     let text = format!("the guest did not stop within {seconds} s");

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use novacron_model::compute::vm::{LeftFile, Migration, MovingDisk};
+use novacron_model::compute::vm::{LeftoverFile, MigratingDisk, Migration};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Name, Object, Result, Vm, Volume, key};
-use novacron_storage::Adopt;
+use novacron_storage::ReceiveMode;
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
@@ -72,7 +72,7 @@ pub(crate) async fn receive_disk(
     let (migration, disk) = migrating_disk(vm, disk)?;
     let (pool, request) = volume_request(node, &state, key, migration, disk).await?;
     prepare_incoming(node, pool.as_ref(), migration, disk).await?;
-    let keep = if migration.still { Adopt::All } else { Adopt::Snapshots };
+    let keep = if migration.still { ReceiveMode::All } else { ReceiveMode::Snapshots };
     pool.receive_volume(&request, content, keep).await
 }
 
@@ -82,7 +82,7 @@ async fn prepare_incoming(
     node: &Node,
     pool: &dyn Pool,
     migration: &Migration,
-    disk: &MovingDisk,
+    disk: &MigratingDisk,
 ) -> Result<()> {
     pool.prepare_incoming(disk.uid, migration.task).await.map_err(|error| {
         let (name, volume) = (node.name(), &disk.volume);
@@ -105,7 +105,7 @@ pub(super) async fn discard_incoming(
     state: &Snapshot,
     migration: &Migration,
 ) -> Result<()> {
-    for copy in migration.copies() {
+    for copy in migration.target_files() {
         let pool = node.pool(state, copy.pool.as_str()).await?;
         pool.discard_incoming(copy.volume, migration.task).await?;
     }
@@ -113,7 +113,7 @@ pub(super) async fn discard_incoming(
 }
 
 /// Removes local files of disks that now belong to another node.
-pub(super) async fn remove(node: &Node, files: &[LeftFile]) -> Result<()> {
+pub(super) async fn remove(node: &Node, files: &[LeftoverFile]) -> Result<()> {
     // They may have returned with another VM since the removal was decided.
     let state = node.store.snapshot();
     for file in files {
@@ -125,12 +125,12 @@ pub(super) async fn remove(node: &Node, files: &[LeftFile]) -> Result<()> {
 }
 
 /// Whether a file belongs to a volume that is stored on this node or is migrating to it.
-fn is_wanted(node: &Node, state: &Snapshot, file: &LeftFile) -> bool {
+fn is_wanted(node: &Node, state: &Snapshot, file: &LeftoverFile) -> bool {
     let is_stored_here =
         |volume: &Object<Volume>| volume.meta.uid == file.volume && volume.spec.pool == file.pool;
     let is_incoming = |vm: &Object<Vm>| {
         let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
-        migration.is_some_and(|migration| migration.copies().contains(file))
+        migration.is_some_and(|migration| migration.target_files().contains(file))
     };
     object::indexed::<Volume>(state, key::NODE_INDEX, node.name()).iter().any(is_stored_here)
         || object::indexed::<Vm>(state, key::NODE_INDEX, node.name()).iter().any(is_incoming)
@@ -149,7 +149,7 @@ async fn volume_request(
     state: &Snapshot,
     key: &Key,
     migration: &Migration,
-    disk: &MovingDisk,
+    disk: &MigratingDisk,
 ) -> Result<(Arc<dyn Pool>, PoolVolumeRequest)> {
     let volume = volume(state, key, disk)?;
     let pool = node.pool(state, migration.pool_of(disk).as_str()).await?;
@@ -163,7 +163,7 @@ async fn volume_request(
     Ok((pool, PoolVolumeRequest { uid: disk.uid, size, format: volume.spec.format, image }))
 }
 
-fn volume(state: &Snapshot, key: &Key, disk: &MovingDisk) -> Result<Object<Volume>> {
+fn volume(state: &Snapshot, key: &Key, disk: &MigratingDisk) -> Result<Object<Volume>> {
     let volume = object::expect::<Volume>(state, Some(project_of(key)?), disk.volume.as_str())?;
     if volume.meta.uid == disk.uid {
         return Ok(volume);
@@ -172,7 +172,7 @@ fn volume(state: &Snapshot, key: &Key, disk: &MovingDisk) -> Result<Object<Volum
     Err(Error::conflict(message))
 }
 
-fn migrating_disk(vm: &Object<Vm>, disk: Uuid) -> Result<(&Migration, &MovingDisk)> {
+fn migrating_disk(vm: &Object<Vm>, disk: Uuid) -> Result<(&Migration, &MigratingDisk)> {
     let migration = vm.status.migration.as_ref();
     let found = migration.and_then(|it| Some((it, it.disks.iter().find(|item| item.uid == disk)?)));
     found.ok_or_else(|| Error::conflict(format!("no such disk migrates with VM \"{}\"", vm.name())))

@@ -10,8 +10,8 @@ use novacron_driver::NicLink;
 use novacron_driver::{Handle, Observed, Phase, Stop};
 use novacron_model::cluster::node::Hold;
 use novacron_model::compute::vm::{
-    Exit, ExitCause, Orders, OrdersDone, Placement, RestartPolicy, Run, Runtime, StopOrder, VmSpec,
-    VmState, VmStatus,
+    CompletedRequests, Exit, ExitCause, Placement, RequestCounters, RestartPolicy, Run, Runtime,
+    StopOptions, VmSpec, VmState, VmStatus,
 };
 use novacron_model::meta::Meta;
 use novacron_model::task::Action;
@@ -162,7 +162,7 @@ fn to_stop(timeout: u64, force: bool) -> Fixture {
     let mut fixture = running();
     fixture.vm.spec.run = Run::Stopped;
     fixture.vm.meta.generation = 2;
-    fixture.vm.status.orders.stop = StopOrder { timeout: Seconds(timeout), force };
+    fixture.vm.status.orders.stop = StopOptions { timeout: Seconds(timeout), force };
     fixture
 }
 
@@ -409,7 +409,7 @@ fn failed_start_is_reported_and_retried() {
 fn restart_is_recorded_before_the_new_process_starts() {
     let mut fixture = running();
     fixture.vm.meta.generation = 2;
-    fixture.vm.status.orders = Orders { restart: 1, ..Orders::default() };
+    fixture.vm.status.orders = RequestCounters { restart: 1, ..RequestCounters::default() };
     assert_eq!(fixture.step(), Step::Do(Effect::PressPowerButton(Stop::PowerButton)));
     fixture.guest = Some(guest(Phase::ShutDown));
     let Decision { runtime, .. } = fixture.decide();
@@ -426,10 +426,10 @@ fn restart_is_recorded_before_the_new_process_starts() {
 fn a_reset_is_done_once() {
     let mut fixture = running();
     fixture.vm.meta.generation = 2;
-    fixture.vm.status.orders = Orders { reset: 1, ..Orders::default() };
+    fixture.vm.status.orders = RequestCounters { reset: 1, ..RequestCounters::default() };
     assert_eq!(fixture.step(), Step::Do(Effect::Reset));
     let (runtime, _) = after(&fixture.view(), &Effect::Reset, None);
-    assert_eq!(runtime.done, OrdersDone { reset: 1, ..OrdersDone::default() });
+    assert_eq!(runtime.done, CompletedRequests { reset: 1, ..CompletedRequests::default() });
     assert_eq!(Fixture { runtime, ..fixture }.step(), Step::Wait(None));
 }
 
@@ -482,7 +482,8 @@ fn restore_runs_first_and_only_while_stopped() {
     fixture.vm.spec.run = Run::Stopped;
     fixture.runtime = Runtime { state: VmState::Stopped, ..Runtime::default() };
     let restore_from = Some("web.before".to_owned());
-    fixture.vm.status.orders = Orders { restore: 1, restore_from, ..Orders::default() };
+    fixture.vm.status.orders =
+        RequestCounters { restore: 1, restore_from, ..RequestCounters::default() };
     let restore = Effect::Restore { snapshot: "web.before".into() };
     assert_eq!(fixture.step(), Step::Do(restore.clone()));
     let (runtime, _) = after(&fixture.view(), &restore, None);
@@ -541,7 +542,7 @@ fn decisions_are_idempotent() {
 
 /// A hold for a host shutdown.
 fn hold(number: u64, force: bool) -> Hold {
-    let stop = StopOrder { timeout: Seconds(90), force };
+    let stop = StopOptions { timeout: Seconds(90), force };
     Hold { number, boot_id: "boot-1".into(), since: NOW, stop, released: false }
 }
 
@@ -660,12 +661,12 @@ fn vm_stopped_before_stop_guests_stays_stopped() {
 fn detached_nic_is_reattached_if_its_bridge_exists() {
     let nic = |plug| Nic { mac: "52:00".to_owned(), bridge: Some("br0".to_owned()), plug };
     let mut fixture = running();
-    fixture.nics = vec![nic(NicLink::In)];
+    fixture.nics = vec![nic(NicLink::Attached)];
     assert_eq!(fixture.step(), Step::Wait(None));
     assert_eq!(fixture.decide().runtime.nics[0].unplugged, None);
-    fixture.nics = vec![nic(NicLink::In), nic(NicLink::Out)];
+    fixture.nics = vec![nic(NicLink::Attached), nic(NicLink::Detached)];
     assert_eq!(fixture.step(), Step::Do(Effect::AttachNics));
-    fixture.nics = vec![nic(NicLink::In), nic(NicLink::Cut("it is gone".to_owned()))];
+    fixture.nics = vec![nic(NicLink::Attached), nic(NicLink::Unavailable("it is gone".to_owned()))];
     let decision = fixture.decide();
     assert_eq!(decision.then, Step::Wait(None), "there is nothing to plug it into");
     assert_eq!(decision.runtime.state, VmState::Running);

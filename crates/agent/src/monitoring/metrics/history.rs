@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use novacron_model::monitoring::metrics::{Figure, POINTS, STEP};
+use novacron_model::monitoring::metrics::{MetricSample, POINTS, STEP};
 use novacron_model::{Bytes, MilliCpu, Time};
 
 const KINDS: usize = 8;
 const STEP_MS: i64 = STEP.cast_signed() * 1000;
 
-/// One value per field of a [`Figure`], in field order; `None` if unknown.
+/// One value per field of a [`MetricSample`], in field order; `None` if unknown.
 pub type Values = [Option<f64>; KINDS];
 
 /// The time steps that have samples; other steps take no memory.
@@ -75,7 +75,7 @@ impl History {
     }
 
     /// The points since `from`, including the step that contains it; oldest first.
-    pub fn since(&self, from: Time) -> Vec<Figure> {
+    pub fn since(&self, from: Time) -> Vec<MetricSample> {
         let first = step_of(from);
         let steps = self.steps().skip_while(|(step, _)| *step < first);
         steps.map(|(step, values)| to_point(time_of(step), &values)).collect()
@@ -101,10 +101,10 @@ impl History {
 }
 
 /// Converts the values to their API form.
-pub fn to_point(time: Time, values: &Values) -> Figure {
+pub fn to_point(time: Time, values: &Values) -> MetricSample {
     let [cpu, memory, read, written, reads, writes, received, sent] =
         values.map(|value| value.map(round_to_u64));
-    Figure {
+    MetricSample {
         time,
         cpu: cpu.map(MilliCpu),
         memory: memory.map(Bytes),

@@ -14,7 +14,7 @@ use novacron_model::{Bytes, Error, Result};
 use novacron_storage::catalogue::Catalogue;
 use novacron_storage::image::{self, ImageFiles as HostFiles, Importer, Limits};
 use novacron_storage::{
-    Adopt, DirPool, ExportRequest, Exported, Pool as HostPool, QemuImg, SharedPoolMember,
+    DirPool, ExportRequest, Exported, Pool as HostPool, QemuImg, ReceiveMode, SharedPoolMember,
     VolumeRequest, io_error,
 };
 use tokio_util::io::ReaderStream;
@@ -160,7 +160,7 @@ impl Pool for Dir {
         &self,
         volume: &PoolVolumeRequest,
         file: ByteStream,
-        keep: Adopt,
+        keep: ReceiveMode,
     ) -> Result<()> {
         let PoolVolumeRequest { uid, size, format, image } = volume.clone();
         let request = VolumeRequest { uid, format, size, base: image };
@@ -213,7 +213,7 @@ impl Pool for Dir {
 
     async fn arrived(&self, uid: Uuid) -> Result<bool> {
         let published = self.pool.image(uid).await?.is_some();
-        Ok(published || self.importer.arrived(uid)?.is_some())
+        Ok(published || self.importer.received_source(uid)?.is_some())
     }
 
     async fn finish(&self, uid: Uuid, progress: Progress) -> Result<ImageContent> {
@@ -241,7 +241,7 @@ impl Pool for Dir {
     }
 
     async fn send_image(&self, uid: Uuid) -> Result<ByteStream> {
-        self.importer.ship(uid).await
+        self.importer.send_image(uid).await
     }
 
     async fn receive_image(
@@ -252,7 +252,7 @@ impl Pool for Dir {
         progress: Progress,
     ) -> Result<()> {
         let known = (image.sha256.as_deref(), stored);
-        self.importer.adopt(image.uid, known, files, &*progress).await
+        self.importer.receive_image(image.uid, known, files, &*progress).await
     }
 
     async fn image(&self, uid: Uuid) -> Result<ImageFiles> {

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use novacron_model::storage::pool::Founder;
+use novacron_model::storage::pool::PoolInitializer;
 use novacron_model::{Error, Node as NodeKind, Object, Pool as PoolKind, Result, key};
 use novacron_store::{Key, Precondition, Snapshot, object};
 
@@ -46,14 +46,14 @@ async fn initialize_pool(node: &Node, opening: &Opening<'_>) -> Result<()> {
     Err(Error::unavailable("cannot report the pool's new marker to the other nodes"))
 }
 
-fn founder_exists(state: &Snapshot, founder: &Founder) -> Result<bool> {
+fn founder_exists(state: &Snapshot, founder: &PoolInitializer) -> Result<bool> {
     Ok(object::get::<NodeKind>(state, None, founder.node.as_str())?.is_some())
 }
 
 /// Records this node as the founder; returns `false` if the record has changed since `state`.
 async fn claim(node: &Node, state: &Snapshot, pool: &str, done: bool) -> Result<bool> {
     let key = Key::from(key::object::<PoolKind>(None, pool));
-    let founder = Founder { node: node.config.node.clone(), done };
+    let founder = PoolInitializer { node: node.config.node.clone(), done };
     let section = key::section(key.as_str(), SECTION);
     let unchanged = match state.get(&section) {
         Some(record) => Precondition::At(record.key.clone(), record.revision),

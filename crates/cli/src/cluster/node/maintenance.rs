@@ -2,7 +2,7 @@
 
 use clap::Args;
 use novacron_model::cluster::node::Maintenance;
-use novacron_model::compute::placement::Rehearsal;
+use novacron_model::compute::placement::PlacementDryRun;
 use serde_json::json;
 
 use super::NOUN;
@@ -63,7 +63,7 @@ pub async fn restore(session: &Session, args: &RestoreArgs) -> Result<()> {
 }
 
 /// Lists the VMs that will block the drain, followed by a hint.
-fn drain_blockers(dry_run: &Rehearsal) -> Vec<String> {
+fn drain_blockers(dry_run: &PlacementDryRun) -> Vec<String> {
     let blockers = dry_run.vms.iter().filter_map(|entry| {
         Some(format!("VM \"{}\" cannot migrate: {}", entry.vm.name, entry.reason.as_ref()?))
     });
@@ -95,7 +95,7 @@ mod tests {
             let uid = uuid::Uuid::nil();
             json!({"kind": "vm", "name": name, "project": project, "uid": uid})
         };
-        let mut dry_run: Rehearsal = decode(&json!({"summary": "", "vms": [
+        let mut dry_run: PlacementDryRun = decode(&json!({"summary": "", "vms": [
             {"vm": vm("db", "default"), "reason": "volume \"data\" is on node \"n1\""},
             {"vm": vm("web", "default"), "node": "n2"}]}))
         .unwrap();

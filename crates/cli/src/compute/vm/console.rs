@@ -49,7 +49,7 @@ pub async fn console(session: &Session, args: &ConsoleArgs) -> Result<()> {
     match end? {
         End::Detached => output::note(format!("\ndetached from {}", NOUN.display_name(&args.name))),
         End::Closed(close_reason) => {
-            output::note(format!("\n{}", close_reason.into_message("the console")?));
+            output::note(format!("\n{}", close_reason.read_message("the console")?));
         }
         End::Signal(number) => return Err(Failure::signalled(number)),
     }

@@ -1,6 +1,7 @@
 //! Virtual hardware flags for `create`, `launch` and `set`, and the display of pending changes.
 
 use clap::{Args, ValueEnum};
+use novacron_model::compute::vm::Pending;
 use novacron_model::{Object, Vm};
 use serde_json::{Value, json};
 
@@ -133,7 +134,6 @@ pub fn api_name(value: &impl ValueEnum) -> String {
 
 #[cfg(test)]
 mod tests {
-    use novacron_model::compute::vm::Pending;
 
     use super::*;
     use crate::decode::decode;

@@ -1,7 +1,7 @@
 //! `migrate`: live migration of a running VM, or offline migration of a stopped one.
 
 use clap::{Args, ValueEnum};
-use novacron_model::task::Migrated;
+use novacron_model::task::MigrationReport;
 use novacron_model::{Bytes, Error, Object, Seconds, Task};
 use serde::Serialize;
 use serde_json::json;
@@ -80,7 +80,7 @@ pub async fn migrate(session: &Session, args: &MigrateArgs) -> Result<()> {
 
 /// Formats the result, followed by the forecast if there is one:
 /// `VM "web" is on node "b"; 182 MiB in 2.1 s, downtime 41 ms`.
-fn format_result(name: &str, migration: Option<&Migrated>) -> String {
+fn format_result(name: &str, migration: Option<&MigrationReport>) -> String {
     let Some(migration) = migration else { return format!("{} migrated", NOUN.display_name(name)) };
     let how =
         if migration.method.is_some_and(|method| method.post_copy) { " by post-copy" } else { "" };
@@ -114,7 +114,7 @@ impl std::str::FromStr for Millis {
 
 #[cfg(test)]
 mod tests {
-    use novacron_model::compute::vm::Passage;
+    use novacron_model::compute::vm::MigrationStats;
 
     use super::*;
     use crate::decode::decode;
@@ -128,11 +128,11 @@ mod tests {
     #[test]
     fn result_includes_the_migration_statistics() {
         let stats = |total_ms, downtime_ms, mib| {
-            Some(Passage { total_ms, downtime_ms, bytes: Bytes::mib(mib), passes: 1 })
+            Some(MigrationStats { total_ms, downtime_ms, bytes: Bytes::mib(mib), passes: 1 })
         };
         let result = |measured, forecast| {
             let migration = decode(&json!({"from": "a", "to": "b"})).unwrap();
-            format_result("web", Some(&Migrated { forecast, measured, ..migration }))
+            format_result("web", Some(&MigrationReport { forecast, measured, ..migration }))
         };
         let measured = stats(2100, 41, 182);
         assert_eq!(

@@ -62,14 +62,14 @@ pub async fn run(session: &Session, args: &ScheduleArgs) -> Result<()> {
         }
     };
     // Set omitted cadences to null, because a merge patch would otherwise keep them.
-    let mut patch = schedule;
-    if let Some(fields) = patch.as_object_mut().filter(|fields| !fields.keys().eq(["at"])) {
+    let mut snapshots = schedule;
+    if let Some(fields) = snapshots.as_object_mut().filter(|fields| !fields.keys().eq(["at"])) {
         for cadence in Cadence::ALL {
             fields.entry(cadence.as_str()).or_insert(Value::Null);
         }
     }
     let response =
-        session.client.call(ApiRequest::patch(&path, &json!({"spec": {"snapshots": patch}})));
+        session.client.call(ApiRequest::patch(&path, &json!({"spec": {"snapshots": snapshots}})));
     let response = response.await?;
     session.print(&response.value, |vm| format_schedule(&name, vm))
 }

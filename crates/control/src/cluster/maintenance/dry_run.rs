@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use novacron_model::cluster::node::Maintenance;
-use novacron_model::compute::placement::{Rehearsal, Rehearsed};
+use novacron_model::compute::placement::{DryRunVm, PlacementDryRun};
 use novacron_model::{Error, Node, Object, Result, Time, key};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
@@ -13,7 +13,7 @@ use crate::commit_error;
 use crate::compute::scheduler;
 
 /// Where each VM of a node would go, in order, if the node were drained now.
-pub fn dry_run_drain(state: &Snapshot, node: &Object<Node>, now: Time) -> Result<Rehearsal> {
+pub fn dry_run_drain(state: &Snapshot, node: &Object<Node>, now: Time) -> Result<PlacementDryRun> {
     let reasons = Reasons::of(state, node)?;
     let mut simulated = with_node_unschedulable(state, node, now)?;
     let mut vms = Vec::new();
@@ -29,7 +29,7 @@ pub fn dry_run_drain(state: &Snapshot, node: &Object<Node>, now: Time) -> Result
                 Err(error) => (None, Some(reasons.describe(vm.meta.uid, &error))),
             },
         };
-        vms.push(Rehearsed { vm: vm.reference(), node, reason });
+        vms.push(DryRunVm { vm: vm.reference(), node, reason });
     }
     let (total, blocked) = (vms.len(), vms.iter().filter(|entry| entry.node.is_none()).count());
     let summary = match (total, blocked) {
@@ -37,7 +37,7 @@ pub fn dry_run_drain(state: &Snapshot, node: &Object<Node>, now: Time) -> Result
         (_, 0) => format!("all VMs of node \"{}\" can leave it", node.name()),
         _ => format!("{blocked} of {total} VMs of node \"{}\" cannot leave it", node.name()),
     };
-    Ok(Rehearsal { summary, vms })
+    Ok(PlacementDryRun { summary, vms })
 }
 
 /// A copy of the state in which the node is unschedulable.

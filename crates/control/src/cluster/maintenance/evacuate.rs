@@ -1,7 +1,7 @@
 //! Drains a node: migrates its VMs a few at a time, lowest restart order first.
 
 use novacron_model::cluster::node::Maintenance;
-use novacron_model::compute::vm::{Away, Run, VmState};
+use novacron_model::compute::vm::{DrainRecord, Run, VmState};
 use novacron_model::{Name, Node, Object, Result, Time, Vm};
 use novacron_store::{Snapshot, object};
 
@@ -61,14 +61,14 @@ pub(super) fn is_on_node(vm: &Object<Vm>, node: &str) -> bool {
 
 /// The VM's original node. A VM that was drained here from another node, which is still in
 /// maintenance, keeps that node.
-fn original_node(state: &Snapshot, vm: &Object<Vm>, current_node: &Name) -> Away {
+fn original_node(state: &Snapshot, vm: &Object<Vm>, current_node: &Name) -> DrainRecord {
     let before = vm.status.away.clone().filter(|away| {
         let home_node = object::get::<Node>(state, None, away.home.as_str()).ok().flatten();
         let in_maintenance =
             home_node.is_some_and(|home_node| home_node.status.maintenance.is_some());
         in_maintenance && away.epoch >= requests::epoch(vm)
     });
-    before.unwrap_or_else(|| Away {
+    before.unwrap_or_else(|| DrainRecord {
         home: current_node.clone(),
         epoch: 0,
         task: None,

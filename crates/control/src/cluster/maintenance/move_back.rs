@@ -2,7 +2,7 @@
 //! since, stays where it is.
 
 use novacron_model::cluster::node::{Maintenance, NodeState};
-use novacron_model::compute::vm::{Away, Run, VmState};
+use novacron_model::compute::vm::{DrainRecord, Run, VmState};
 use novacron_model::{Error, Level, Node, Object, Result, Time, Vm};
 use novacron_store::{Snapshot, Txn, object};
 
@@ -70,7 +70,7 @@ enum NextStep {
     Stay(Option<Error>),
 }
 
-fn next_step(snapshot: &Snapshot, vm: &Object<Vm>, away: &Away, now: Time) -> NextStep {
+fn next_step(snapshot: &Snapshot, vm: &Object<Vm>, away: &DrainRecord, now: Time) -> NextStep {
     let state = vm.status.runtime.as_ref().map(|runtime| runtime.state);
     let stable_states = [VmState::Running, VmState::Paused, VmState::Stopped, VmState::Failed];
     if is_on_node(vm, away.home.as_str()) || requests::epoch(vm) > away.epoch {
@@ -95,7 +95,7 @@ fn next_step(snapshot: &Snapshot, vm: &Object<Vm>, away: &Away, now: Time) -> Ne
 fn keep_on_node(
     state: &Snapshot,
     vm: &Object<Vm>,
-    away: &Away,
+    away: &DrainRecord,
     reason: Option<Error>,
     now: Time,
 ) -> Result<Txn> {

@@ -1,7 +1,7 @@
 //! The VM requests that the maintenance and balance controllers make. They go through the same
 //! admission as user requests.
 
-use novacron_model::compute::vm::{Away, MigrationMode, StopOrder};
+use novacron_model::compute::vm::{DrainRecord, MigrationMode, StopOptions};
 use novacron_model::request::{MigrateRequest, StopRequest};
 use novacron_model::task::TaskState;
 use novacron_model::{Error, Name, Node, Object, Project, Result, Seconds, Task, Time, Vm, key};
@@ -17,7 +17,7 @@ use crate::index::{self, row};
 
 /// The actor shown in the tasks and events of these requests.
 pub(super) const ACTOR: &str = "maintenance";
-/// Status section of a VM with its [`Away`].
+/// Status section of a VM with its [`DrainRecord`].
 const AWAY: &str = "away";
 /// Delay before a failed migration is retried.
 const RETRY_DELAY: Seconds = Seconds(60);
@@ -68,11 +68,11 @@ pub(super) fn migrate_and_record(
     state: &Snapshot,
     vm: &Object<Vm>,
     to: Option<&Name>,
-    away: Away,
+    away: DrainRecord,
     now: Time,
 ) -> Result<Txn> {
     let Admitted { mut txn, task } = migrate(state, vm, to, now)?;
-    put_away(&mut txn, state, vm, &Away { epoch: epoch(vm) + 1, task, ..away })?;
+    put_away(&mut txn, state, vm, &DrainRecord { epoch: epoch(vm) + 1, task, ..away })?;
     Ok(txn)
 }
 
@@ -106,13 +106,13 @@ pub(crate) fn dry_run_move(
 pub(super) fn stop(
     state: &Snapshot,
     vm: &Object<Vm>,
-    stop_order: &StopOrder,
-    away: Away,
+    stop_order: &StopOptions,
+    away: DrainRecord,
     now: Time,
 ) -> Result<Txn> {
     let body = StopRequest { timeout: Some(stop_order.timeout), force: stop_order.force };
     let mut txn = admit_for_vm(state, vm, now, |request| verbs::stop(request, vm, &body))?.txn;
-    put_away(&mut txn, state, vm, &Away { epoch: epoch(vm), stopped: true, ..away })?;
+    put_away(&mut txn, state, vm, &DrainRecord { epoch: epoch(vm), stopped: true, ..away })?;
     Ok(txn)
 }
 
@@ -120,7 +120,7 @@ pub(super) fn start(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Txn>
     Ok(admit_for_vm(state, vm, now, |request| verbs::start(request, vm))?.txn)
 }
 
-fn put_away(txn: &mut Txn, state: &Snapshot, vm: &Object<Vm>, away: &Away) -> Result<()> {
+fn put_away(txn: &mut Txn, state: &Snapshot, vm: &Object<Vm>, away: &DrainRecord) -> Result<()> {
     let vm_key = key::object::<Vm>(Some(ProjectRef::of(state, vm)?.uid), vm.name());
     object::put_section(txn, state, &vm_key, AWAY, away, vec![row(index::AWAY, &away.home)])
 }

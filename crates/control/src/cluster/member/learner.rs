@@ -6,7 +6,7 @@
 
 use novacron_model::cluster::node::NodeState;
 use novacron_model::{Level, Member, Name, Node, Object, Result, Time};
-use novacron_store::version::{RECRUITS, active};
+use novacron_store::version::{WORKER_PROMOTION, active};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::{Candidate, numbers, voters};
@@ -37,7 +37,7 @@ pub fn add_learner(state: &Snapshot, now: Time, members: &[Object<Member>]) -> R
 fn next_learner<'a>(state: &Snapshot, members: &'a [Object<Member>]) -> Option<&'a Object<Member>> {
     let eligible = members.iter().filter(|member| member.spec.role.may_vote());
     let without_replica: Vec<_> = eligible.clone().filter(|member| !member.spec.replica).collect();
-    if without_replica.is_empty() || active(state.state()) < RECRUITS {
+    if without_replica.is_empty() || active(state.state()) < WORKER_PROMOTION {
         return None;
     }
     let node = |member: &Object<Member>| object::get::<Node>(state, None, member.name()).ok()?;

@@ -47,8 +47,8 @@ impl GlobalObjects {
     /// Whether a change can affect the set of global objects.
     pub fn may_change(&self, change: &Change) -> bool {
         let (family, records): (&Key, Vec<&Record>) = match change {
-            Change::Family { family, records, .. } => (family, records.iter().collect()),
-            Change::Gone { family, .. } => (family, Vec::new()),
+            Change::Updated { key: family, records, .. } => (family, records.iter().collect()),
+            Change::Removed { key: family, .. } => (family, Vec::new()),
             Change::Entry { .. } => return false,
         };
         if let Some(is_global) = rules_of(family.as_str()).and_then(|rules| rules.global)

@@ -37,7 +37,7 @@ impl NodeViewBuilder {
 }
 
 impl ViewBuilder for NodeViewBuilder {
-    fn look(&mut self, at: &Snapshot) -> NodeView {
+    fn build(&mut self, at: &Snapshot) -> NodeView {
         let mut sight = NodeView::default();
         let node = self.node.as_str();
         sight.add_object(at, &key::object::<Node>(None, node));

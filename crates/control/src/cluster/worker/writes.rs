@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use novacron_model::compute::vm::Migration;
 use novacron_model::compute::vm::migration::SWITCH;
 use novacron_model::monitoring::event::{self, Event};
-use novacron_model::storage::pool::Founder;
+use novacron_model::storage::pool::PoolInitializer;
 use novacron_model::{Node, ObjectRef, Project, Scope, key};
 use novacron_store::txn::Append;
 use novacron_store::{Key, Precondition, Put, Snapshot, Txn, object};
@@ -116,7 +116,7 @@ impl Writer<'_> {
             Write::OwnObject => is_own_object.then_some(Right::Own),
             Write::DeleteFromOwnObject => (is_own_object && put.is_none()).then_some(Right::Own),
             Write::PoolFounder => {
-                let founder: Founder = serde_json::from_str(put?.value.get()).ok()?;
+                let founder: PoolInitializer = serde_json::from_str(put?.value.get()).ok()?;
                 let allowed = founder.node.as_str() == self.node && self.may_initialize(key);
                 allowed.then(|| Right::As(key.to_string()))
             }
@@ -133,8 +133,8 @@ impl Writer<'_> {
     /// Whether the pool has no founder yet, or its founder is this node or has been removed.
     fn may_initialize(&self, founder: &Key) -> bool {
         let Some(record) = self.at.get(founder.as_str()) else { return true };
-        let known = serde_json::from_str::<Founder>(record.value.get());
-        known.is_ok_and(|Founder { node, .. }| {
+        let known = serde_json::from_str::<PoolInitializer>(record.value.get());
+        known.is_ok_and(|PoolInitializer { node, .. }| {
             node.as_str() == self.node
                 || self.at.get(&key::object::<Node>(None, node.as_str())).is_none()
         })

@@ -16,8 +16,8 @@
 //!
 //! A post-copy migration has at most two passes; the guest runs on the target during the last one.
 
-use novacron_model::compute::vm::migration::{HAND_OVER_MS, Pace};
-use novacron_model::compute::vm::{Migration, MigrationMode, Passage};
+use novacron_model::compute::vm::migration::{MigrationRates, SWITCHOVER_MS};
+use novacron_model::compute::vm::{Migration, MigrationMode, MigrationStats};
 use novacron_model::{Bytes, Error, Time};
 
 /// A migration that needs more passes is considered not to converge.
@@ -34,31 +34,34 @@ const SUGGESTED_DOWNTIMES_MS: [u64; 11] =
     [50, 100, 200, 300, 500, 700, 900, 1000, 2000, 3000, 5000];
 
 /// Predicts the statistics of a migration. An offline migration has no downtime.
-pub(super) fn of(migration: &Migration, pace: &Pace) -> Option<Passage> {
+pub(super) fn of(migration: &Migration, pace: &MigrationRates) -> Option<MigrationStats> {
     let memory = memory_pace(migration, pace);
     let predicted = if migration.still {
-        Passage { passes: 1, ..Passage::default() }
+        MigrationStats { passes: 1, ..MigrationStats::default() }
     } else if migration.method.post_copy {
         post_copy(&memory, migration.mode)
     } else {
         forecast(&memory, migration.max_downtime_ms)?
     };
     let (total_ms, bytes) = (transfer_ms(pace, pace.disks.0), pace.disks);
-    Some(predicted.after(Passage { total_ms, bytes, ..Passage::default() }))
+    Some(predicted.after(MigrationStats { total_ms, bytes, ..MigrationStats::default() }))
 }
 
 /// Caps the measured bandwidth at the migration's limit for memory.
-pub(super) fn memory_pace(migration: &Migration, pace: &Pace) -> Pace {
-    Pace { line: migration.bandwidth.map_or(pace.line, |limit| limit.min(pace.line)), ..*pace }
+pub(super) fn memory_pace(migration: &Migration, pace: &MigrationRates) -> MigrationRates {
+    MigrationRates {
+        line: migration.bandwidth.map_or(pace.line, |limit| limit.min(pace.line)),
+        ..*pace
+    }
 }
 
-fn post_copy(pace: &Pace, mode: MigrationMode) -> Passage {
+fn post_copy(pace: &MigrationRates, mode: MigrationMode) -> MigrationStats {
     let dirtied = pace.changes.0.saturating_mul(transfer_ms(pace, pace.memory.0)) / 1000;
     let (resent, passes) =
         if mode == MigrationMode::PostCopy { (0, 1) } else { (dirtied.min(pace.memory.0), 2) };
     let (bytes, downtime_ms) =
-        (Bytes(pace.memory.0.saturating_add(resent)), POST_COPY_SWITCH_MS + HAND_OVER_MS);
-    Passage {
+        (Bytes(pace.memory.0.saturating_add(resent)), POST_COPY_SWITCH_MS + SWITCHOVER_MS);
+    MigrationStats {
         total_ms: transfer_ms(pace, bytes.0).saturating_add(downtime_ms),
         downtime_ms,
         bytes,
@@ -66,23 +69,23 @@ fn post_copy(pace: &Pace, mode: MigrationMode) -> Passage {
     }
 }
 
-fn transfer_ms(pace: &Pace, bytes: u64) -> u64 {
+fn transfer_ms(pace: &MigrationRates, bytes: u64) -> u64 {
     bytes.saturating_mul(1000) / pace.line.0.max(1)
 }
 
 /// Predicts the pre-copy of memory; `None` if it does not converge.
-fn forecast(pace: &Pace, max_downtime_ms: u64) -> Option<Passage> {
+fn forecast(pace: &MigrationRates, max_downtime_ms: u64) -> Option<MigrationStats> {
     let downtime = target_downtime_ms(pace, max_downtime_ms);
     let (mut remaining, mut speed) = (pace.memory.0, 100);
-    let mut predicted = Passage::default();
+    let mut predicted = MigrationStats::default();
     while predicted.passes < PASSES_MAX {
         let pass = transfer_ms(pace, remaining);
         predicted.passes += 1;
         predicted.total_ms = predicted.total_ms.saturating_add(pass);
         predicted.bytes.0 = predicted.bytes.0.saturating_add(remaining);
         if pass <= downtime {
-            predicted.total_ms += HAND_OVER_MS;
-            predicted.downtime_ms = pass + HAND_OVER_MS;
+            predicted.total_ms += SWITCHOVER_MS;
+            predicted.downtime_ms = pass + SWITCHOVER_MS;
             return Some(predicted);
         }
         let dirtied = pace.changes.0.saturating_mul(pass) / 1000 * speed / 100;
@@ -96,21 +99,21 @@ fn forecast(pace: &Pace, max_downtime_ms: u64) -> Option<Passage> {
 
 /// Whether one second of dirtied memory can be sent within the downtime limit. If so, the guest
 /// needs no throttling, whichever pages it dirties.
-pub(super) fn needs_no_throttling(pace: &Pace, max_downtime_ms: u64) -> bool {
+pub(super) fn needs_no_throttling(pace: &MigrationRates, max_downtime_ms: u64) -> bool {
     transfer_ms(pace, pace.changes.0) <= downtime_budget_ms(max_downtime_ms)
 }
 
 /// The target downtime for the last pass, as short as possible. The copy converges as long as this
 /// is enough to send one second of dirtied memory.
-pub(super) fn target_downtime_ms(pace: &Pace, max_downtime_ms: u64) -> u64 {
+pub(super) fn target_downtime_ms(pace: &MigrationRates, max_downtime_ms: u64) -> u64 {
     transfer_ms(pace, pace.changes.0).max(DOWNTIME_MIN_MS).min(downtime_budget_ms(max_downtime_ms))
 }
 
 /// The error for a migration that cannot meet its limits, with a hint at limits it could meet.
 pub(super) fn limit_error(
     migration: &Migration,
-    pace: &Pace,
-    forecast: Option<Passage>,
+    pace: &MigrationRates,
+    forecast: Option<MigrationStats>,
     now: Time,
 ) -> Option<Error> {
     let Migration { to, max_downtime_ms, .. } = migration;
@@ -139,7 +142,7 @@ pub(super) fn limit_error(
 }
 
 /// Describes the data to transfer.
-fn describe_data(migration: &Migration, pace: &Pace) -> String {
+fn describe_data(migration: &Migration, pace: &MigrationRates) -> String {
     let disks = rounded(pace.disks);
     if migration.still {
         return format!("disks {disks}");
@@ -151,9 +154,9 @@ fn describe_data(migration: &Migration, pace: &Pace) -> String {
 
 fn limits_hint(
     migration: &Migration,
-    pace: &Pace,
+    pace: &MigrationRates,
     remaining: u64,
-    expected: Option<Passage>,
+    expected: Option<MigrationStats>,
 ) -> String {
     let current_limit = migration.max_downtime_ms;
     let is_enough = |downtime: &u64| {
@@ -174,7 +177,7 @@ fn limits_hint(
 
 /// The downtime available for sending memory, excluding the switchover.
 fn downtime_budget_ms(max_downtime_ms: u64) -> u64 {
-    max_downtime_ms.saturating_sub(HAND_OVER_MS)
+    max_downtime_ms.saturating_sub(SWITCHOVER_MS)
 }
 
 fn seconds(millis: u64) -> String {
@@ -192,9 +195,9 @@ mod tests {
 
     use super::*;
 
-    fn pace(memory: u64, changes: u64, line: u64) -> Pace {
+    fn pace(memory: u64, changes: u64, line: u64) -> MigrationRates {
         let [memory, changes, line] = [memory, changes, line].map(Bytes::mib);
-        Pace { memory, changes, line, disks: Bytes(0) }
+        MigrationRates { memory, changes, line, disks: Bytes(0) }
     }
 
     fn migration() -> Migration {
@@ -209,8 +212,9 @@ mod tests {
     fn bandwidth_limit_applies_to_memory_but_not_disks() {
         let limited = Migration { bandwidth: Some(Bytes::mib(10)), ..migration() };
         let predicted =
-            of(&limited, &Pace { disks: Bytes::mib(5000), ..pace(1000, 0, 100) }).unwrap();
-        assert_eq!(predicted.total_ms, 50_000 + 100_000 + HAND_OVER_MS);
+            of(&limited, &MigrationRates { disks: Bytes::mib(5000), ..pace(1000, 0, 100) })
+                .unwrap();
+        assert_eq!(predicted.total_ms, 50_000 + 100_000 + SWITCHOVER_MS);
     }
 
     #[test]
@@ -224,8 +228,8 @@ mod tests {
     #[test]
     fn disks_are_copied_first() {
         let disks = Bytes::mib(5000);
-        let predicted = of(&migration(), &Pace { disks, ..pace(1000, 10, 100) }).unwrap();
-        assert_eq!(predicted.total_ms, 50_000 + 11_100 + HAND_OVER_MS);
+        let predicted = of(&migration(), &MigrationRates { disks, ..pace(1000, 10, 100) }).unwrap();
+        assert_eq!(predicted.total_ms, 50_000 + 11_100 + SWITCHOVER_MS);
         assert_eq!((predicted.bytes, predicted.passes), (Bytes::mib(6110), 3));
     }
 
@@ -233,22 +237,22 @@ mod tests {
     fn passes_are_a_geometric_series() {
         // 10 s, 1 s, 100 ms: 1000, 100 and 10 MiB.
         let predicted = forecast(&pace(1000, 10, 100), 300).unwrap();
-        let wanted = Passage {
-            total_ms: 11_100 + HAND_OVER_MS,
-            downtime_ms: 100 + HAND_OVER_MS,
+        let wanted = MigrationStats {
+            total_ms: 11_100 + SWITCHOVER_MS,
+            downtime_ms: 100 + SWITCHOVER_MS,
             bytes: Bytes::mib(1110),
             passes: 3,
         };
         assert_eq!(predicted, wanted);
         let idle = forecast(&pace(1000, 0, 100), 300).unwrap();
-        assert_eq!((idle.passes, idle.downtime_ms), (2, HAND_OVER_MS));
+        assert_eq!((idle.passes, idle.downtime_ms), (2, SWITCHOVER_MS));
     }
 
     #[test]
     fn target_downtime_is_as_short_as_possible() {
         let downtimes =
             [0, 5, 10, 100].map(|changes| target_downtime_ms(&pace(1000, changes, 100), 300));
-        assert_eq!(downtimes, [DOWNTIME_MIN_MS, 50, 100, 300 - HAND_OVER_MS]);
+        assert_eq!(downtimes, [DOWNTIME_MIN_MS, 50, 100, 300 - SWITCHOVER_MS]);
     }
 
     #[test]
@@ -264,7 +268,7 @@ mod tests {
 
     #[test]
     fn unreachable_limits_are_rejected_with_measurements_and_a_hint() {
-        let limit_error = |pace: Pace, max_downtime_ms, seconds| {
+        let limit_error = |pace: MigrationRates, max_downtime_ms, seconds| {
             let migration =
                 Migration { deadline: Seconds(seconds), max_downtime_ms, ..migration() };
             let forecast = forecast(&pace, max_downtime_ms);
@@ -278,7 +282,7 @@ mod tests {
         assert_eq!(
             limit_error(calm, 5, 60).unwrap(),
             format!(
-                "{prefix} downtime would be {HAND_OVER_MS} ms, not 5 {measurements}; try \
+                "{prefix} downtime would be {SWITCHOVER_MS} ms, not 5 {measurements}; try \
                  `--max-downtime 50ms`"
             )
         );

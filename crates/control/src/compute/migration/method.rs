@@ -3,7 +3,7 @@
 //! Pre-copy is preferred, with throttling if necessary, because the guest survives any failure.
 //! Otherwise post-copy is used, which sends no page more than twice, however busy the guest is.
 
-use novacron_model::compute::vm::migration::Pace;
+use novacron_model::compute::vm::migration::MigrationRates;
 use novacron_model::compute::vm::{Migration, MigrationMethod, MigrationMode, MigrationStep};
 use novacron_model::{Bytes, Time};
 
@@ -22,7 +22,11 @@ pub(crate) fn channels(cpus: u32) -> u32 {
 }
 
 /// Chooses the method and the step after `prepare`: `undo` if the limits cannot be met.
-pub(super) fn choose_method(migration: &Migration, pace: Option<Pace>, now: Time) -> Migration {
+pub(super) fn choose_method(
+    migration: &Migration,
+    pace: Option<MigrationRates>,
+    now: Time,
+) -> Migration {
     let planned = |post_copy| plan(migration, post_copy, pace, now);
     let preferred = planned(migration.mode == MigrationMode::PostCopy);
     if preferred.failure.is_none() || migration.mode != MigrationMode::Auto {
@@ -31,7 +35,12 @@ pub(super) fn choose_method(migration: &Migration, pace: Option<Pace>, now: Time
     Some(planned(true)).filter(|riskier| riskier.failure.is_none()).unwrap_or(preferred)
 }
 
-fn plan(migration: &Migration, post_copy: bool, pace: Option<Pace>, now: Time) -> Migration {
+fn plan(
+    migration: &Migration,
+    post_copy: bool,
+    pace: Option<MigrationRates>,
+    now: Time,
+) -> Migration {
     // QEMU supports multifd together with post-copy only since 10.1.
     let channels = if post_copy { 0 } else { migration.method.channels };
     let method = MigrationMethod { post_copy, channels, compressed: false };

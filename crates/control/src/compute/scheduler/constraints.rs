@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use novacron_model::compute::vm::{Firmware, On, VmSpec};
+use novacron_model::compute::vm::{Firmware, VmNodeSelector, VmSpec};
 use novacron_model::network::NetworkKind;
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::tenancy::project::PlacementPolicy;
@@ -36,7 +36,7 @@ pub(crate) struct PlacementConstraints {
     pub(super) networks: Vec<Object<Network>>,
     /// Machine features that some nodes lack, named as in node reports.
     pub(super) features: Vec<&'static str>,
-    pub(super) on: Option<On>,
+    pub(super) on: Option<VmNodeSelector>,
     pub(super) groups: Vec<GroupMembers>,
     /// The project's placement policy.
     pub(super) policy: PlacementPolicy,

@@ -1,6 +1,6 @@
 //! Dry runs that show where a node's VMs would go if the node were unavailable.
 
-use novacron_model::compute::placement::{Rehearsal, Rehearsed};
+use novacron_model::compute::placement::{DryRunVm, PlacementDryRun};
 use novacron_model::{Node, Object, Result, Vm};
 use novacron_store::{Snapshot, object};
 
@@ -12,14 +12,14 @@ use crate::admission::ProjectRef;
 use crate::index;
 
 /// Where each VM of a node would be placed, in order, if the node failed.
-pub fn dry_run_node_failure(state: &Snapshot, node: &Object<Node>) -> Result<Rehearsal> {
+pub fn dry_run_node_failure(state: &Snapshot, node: &Object<Node>) -> Result<PlacementDryRun> {
     dry_run_without(state, node, &|vm| {
         placement_constraints(state, &ProjectRef::of(state, vm)?, vm)
     })
 }
 
 /// Like [`dry_run_node_failure`], but the node is still up, so its local disks can be copied.
-pub(crate) fn dry_run_evacuation(state: &Snapshot, node: &Object<Node>) -> Result<Rehearsal> {
+pub(crate) fn dry_run_evacuation(state: &Snapshot, node: &Object<Node>) -> Result<PlacementDryRun> {
     dry_run_without(state, node, &|vm| {
         migration_constraints(state, &ProjectRef::of(state, vm)?, vm, None)
     })
@@ -29,7 +29,7 @@ fn dry_run_without(
     state: &Snapshot,
     node: &Object<Node>,
     constraints_of: &dyn Fn(&Object<Vm>) -> Result<PlacementConstraints>,
-) -> Result<Rehearsal> {
+) -> Result<PlacementDryRun> {
     let mut cache = NodeCache::of(state);
     cache.mark_unschedulable(node.name(), Rejection::AssumedDown);
     let mut vms = Vec::new();
@@ -47,14 +47,14 @@ fn dry_run_without(
             node.name()
         ),
     };
-    Ok(Rehearsal { summary, vms })
+    Ok(PlacementDryRun { summary, vms })
 }
 
 fn dry_run_placement(
     cache: &mut NodeCache,
     vm: &Object<Vm>,
     mut constraints: PlacementConstraints,
-) -> Rehearsed {
+) -> DryRunVm {
     cache.add_group_members(&mut constraints);
     let request = PlacementRequest::of(cache, vm, &constraints);
     let node = cache.best(&request).map(|candidate| candidate.name.clone());
@@ -62,7 +62,7 @@ fn dry_run_placement(
     if let Some(node) = &node {
         cache.reserve(node.as_str(), vm, &request);
     }
-    Rehearsed { vm: vm.reference(), node, reason }
+    DryRunVm { vm: vm.reference(), node, reason }
 }
 
 /// Why the VM fits nowhere. If all nodes fail because its disks are on the lost node, says so once.

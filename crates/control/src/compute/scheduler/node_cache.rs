@@ -8,7 +8,7 @@
 //! Data cached from earlier states saves work and never changes a result. Tentative placements are
 //! discarded with the next state, which contains them if they were committed.
 
-use novacron_model::compute::group::GroupPlace;
+use novacron_model::compute::group::GroupTopology;
 use novacron_model::{Object, Vm};
 use novacron_store::Snapshot;
 use uuid::Uuid;
@@ -107,7 +107,7 @@ impl NodeCache {
     }
 
     /// Whether this node, or any node in this zone, is schedulable.
-    pub fn is_schedulable(&self, place: &str, over: GroupPlace) -> bool {
+    pub fn is_schedulable(&self, place: &str, over: GroupTopology) -> bool {
         let here =
             |candidate: &CandidateNode| group::location_of(&candidate.node, over) == Some(place);
         self.nodes.iter().any(|candidate| candidate.unschedulable.is_none() && here(candidate))

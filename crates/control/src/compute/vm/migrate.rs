@@ -10,7 +10,7 @@ use novacron_model::compute::vm::migration::{
 use novacron_model::compute::vm::{CellShare, Cpu, Firmware, NumaPolicy, Placement, Run, VmState};
 use novacron_model::request::MigrateRequest;
 use novacron_model::storage::snapshot::SnapshotState;
-use novacron_model::task::{Action, Migrated};
+use novacron_model::task::{Action, MigrationReport};
 use novacron_model::{Bytes, Error, Kind, Name, Node, Object, Result, Seconds, Snapshot, Vm, key};
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 
@@ -343,7 +343,7 @@ fn move_stopped(
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
     migration::request_cleanup(&mut txn, state, &vm_key, &from, Vec::new())?;
     let to = Name::new(assignment.node.name())?;
-    let migrated = Migrated { from, to, forecast: None, measured: None, method: None };
+    let migrated = MigrationReport { from, to, forecast: None, measured: None, method: None };
     migration::note_arrival(&mut txn, vm, &migrated, now)?;
     let task = task::begin(request, &mut txn, Action::Migrate, &new, epoch)?;
     task::note_migration(&mut txn, state, project, task, &migrated)?;

@@ -1,7 +1,7 @@
 //! VM power and restore operations. Each checks the VM's state, increments its generation and
 //! creates a task.
 
-use novacron_model::compute::vm::{Orders, Run, StopOrder, VmState};
+use novacron_model::compute::vm::{RequestCounters, Run, StopOptions, VmState};
 use novacron_model::request::{RestoreRequest, StopRequest};
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::task::Action;
@@ -44,7 +44,7 @@ pub fn stop(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> R
     }
     let mut new = vm.clone();
     new.spec.run = Run::Stopped;
-    let orders = Orders { stop: order, ..vm.status.orders.clone() };
+    let orders = RequestCounters { stop: order, ..vm.status.orders.clone() };
     admit_action(request, vm, new, &orders, Action::Stop, 0)
 }
 
@@ -53,7 +53,7 @@ pub fn restart(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -
     check_running(vm, "restarted")?;
     let stop = stop_order(body)?;
     let before = &vm.status.orders;
-    let orders = Orders { restart: before.restart + 1, stop, ..before.clone() };
+    let orders = RequestCounters { restart: before.restart + 1, stop, ..before.clone() };
     let order = orders.restart;
     admit_action(request, vm, vm.clone(), &orders, Action::Restart, order)
 }
@@ -62,7 +62,7 @@ pub fn restart(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -
 pub fn reset(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     check_running(vm, "reset")?;
     let before = &vm.status.orders;
-    let orders = Orders { reset: before.reset + 1, ..before.clone() };
+    let orders = RequestCounters { reset: before.reset + 1, ..before.clone() };
     let order = orders.reset;
     admit_action(request, vm, vm.clone(), &orders, Action::Reset, order)
 }
@@ -119,10 +119,10 @@ pub fn restore(
     }
     let before = &vm.status.orders;
     let restore_from = Some(name);
-    let stop = StopOrder::default();
+    let stop = StopOptions::default();
     let restore_at = Some(request.now);
     let restore = before.restore + 1;
-    let orders = Orders { restore, restore_from, restore_at, stop, ..before.clone() };
+    let orders = RequestCounters { restore, restore_from, restore_at, stop, ..before.clone() };
     let order = orders.restore;
     let mut admitted = admit_action(request, vm, vm.clone(), &orders, Action::Restore, order)?;
     require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
@@ -139,8 +139,8 @@ pub(crate) fn set_run_state(
 ) -> Result<()> {
     let mut new = vm.clone();
     new.spec.run = run;
-    let stop = StopOrder { force: run == Run::Stopped, ..StopOrder::default() };
-    let orders = Orders { stop, ..vm.status.orders.clone() };
+    let stop = StopOptions { force: run == Run::Stopped, ..StopOptions::default() };
+    let orders = RequestCounters { stop, ..vm.status.orders.clone() };
     write_spec_and_orders(request, txn, vm, new, &orders).map(drop)
 }
 
@@ -156,7 +156,7 @@ fn admit_action(
     request: &mut Request<'_>,
     old: &Object<Vm>,
     new: Object<Vm>,
-    orders: &Orders,
+    orders: &RequestCounters,
     action: Action,
     order: u64,
 ) -> Result<Admitted> {
@@ -183,7 +183,7 @@ fn write_spec_and_orders(
     txn: &mut Txn,
     old: &Object<Vm>,
     new: Object<Vm>,
-    orders: &Orders,
+    orders: &RequestCounters,
 ) -> Result<Object<Vm>> {
     let new = put_spec(txn, request.at, old, new, None)?;
     if *orders != old.status.orders {
@@ -226,12 +226,12 @@ fn refused(vm: &Object<Vm>, reason: &str) -> Error {
     Error::conflict(format!("VM \"{}\" {reason}", vm.name()))
 }
 
-pub(crate) fn stop_order(body: &StopRequest) -> Result<StopOrder> {
-    let default = StopOrder::default();
+pub(crate) fn stop_order(body: &StopRequest) -> Result<StopOptions> {
+    let default = StopOptions::default();
     let timeout = body.timeout.unwrap_or(default.timeout);
     if timeout > TIMEOUT_MAX {
         let message = format!("the stop timeout must be at most {} s", TIMEOUT_MAX.0);
         return Err(Error::invalid("timeout", message));
     }
-    Ok(StopOrder { timeout, force: body.force })
+    Ok(StopOptions { timeout, force: body.force })
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use novacron_model::compute::vm::{Disk, MovingDisk};
+use novacron_model::compute::vm::{Disk, MigratingDisk};
 use novacron_model::storage::volume::{DiskFormat, VolumeState};
 use novacron_model::{Bytes, Error, Image, Name, Object, Pool, Result, Snapshot, Vm};
 use novacron_store::{Precondition, Snapshot as StateSnapshot, Txn, object};
@@ -91,7 +91,7 @@ pub(super) fn disks_to_move(
     vm: &Object<Vm>,
     constraints: &PlacementConstraints,
     live: bool,
-) -> Result<Vec<MovingDisk>> {
+) -> Result<Vec<MigratingDisk>> {
     if !constraints.local.is_empty() {
         volume_copy::require_no_disk_copies(state, txn, project, vm)?;
     }
@@ -110,7 +110,7 @@ pub(super) fn disks_to_move(
             }
             _ => None,
         };
-        disks.push(MovingDisk {
+        disks.push(MigratingDisk {
             volume: Name::new(volume.name())?,
             uid: volume.meta.uid,
             pool: volume.spec.pool.clone(),

@@ -1,7 +1,7 @@
 //! Updates to a VM's spec. Changes are applied to a running guest where possible; the rest stay
 //! pending until its next start.
 
-use novacron_model::compute::vm::{Run, StopOrder, VmSpec};
+use novacron_model::compute::vm::{Run, StopOptions, VmSpec};
 use novacron_model::tenancy::quota::QuotaResource;
 use novacron_model::{Error, Node, Object, Result, Vm, key};
 use novacron_store::{Txn, object};
@@ -152,7 +152,7 @@ fn handle_run_change(
         return Err(Error::invalid("spec.run", "only a running VM can be paused"));
     }
     let mut orders = old.status.orders.clone();
-    orders.stop = StopOrder::default();
+    orders.stop = StopOptions::default();
     if orders != old.status.orders {
         let vm_key = key::object::<Vm>(Some(project.uid), old.name());
         object::put_section(txn, request.at, &vm_key, ORDERS, &orders, Vec::new())?;

@@ -2,7 +2,7 @@
 //! creates and revokes only its own.
 
 use novacron_model::identity::grant::{GRANTEE_INDEX, GrantSpec};
-use novacron_model::identity::provider::{EVERYBODY, GroupRole, ProviderSpec};
+use novacron_model::identity::provider::{ALL_USERS, GroupRole, ProviderSpec};
 use novacron_model::request::DraftMeta;
 use novacron_model::tenancy::project::organization_of;
 use novacron_model::{Error, Grant, Meta, Name, Object, Provider, Result, User};
@@ -54,7 +54,7 @@ pub(super) fn mappings_for<'a>(
     groups: &'a [String],
 ) -> impl Iterator<Item = &'a GroupRole> {
     let roles = provider.spec.roles.iter();
-    roles.filter(|mapping| mapping.group == EVERYBODY || groups.contains(&mapping.group))
+    roles.filter(|mapping| mapping.group == ALL_USERS || groups.contains(&mapping.group))
 }
 
 /// Revokes the provider's grants that the user's groups no longer map to. A user left with no role

@@ -147,7 +147,7 @@ fn a_shared_pool_is_one_directory_on_all_nodes() {
     // Hide the share from one node.
     cluster.mount("c", &["mount", "-t", "tmpfs", "none", mount_point]);
     a.run(&["pool", "set", "nfs", "--label", "looked=at"]);
-    let expected = format!("{mount_point} is not the pool's directory: it has no marker of it");
+    let expected = format!("{mount_point} is not the pool's directory: its marker file is missing");
     let lost = |pool: &Value| node_error(pool, "c") == Some(expected.clone());
     let pool = a.until(&["pool", "show", "nfs"], "unreachable from c", lost);
     assert_eq!(pool["status"]["reason"], format!("node \"c\": {expected}"));

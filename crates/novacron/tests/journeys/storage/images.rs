@@ -207,7 +207,7 @@ fn an_image_of_the_catalogue_is_imported_at_its_first_use() {
     assert!(message.contains("image catalogue"), "{message}");
     *server.sums.lock().unwrap() = format!("{}  file.tar\n", "0".repeat(64));
     let message = daemon.fails_with(2, &["image", "import", "tiny/1"]);
-    assert!(message.contains("its publisher says"), "{message}");
+    assert!(message.contains("its publisher lists"), "{message}");
     let closed_address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     catalogue(&format!("http://{closed_address}/file.tar"));
     let expected = "cannot reach the source of tiny/1; \

@@ -301,7 +301,7 @@ impl Drop for Daemon {
             let _status = process.wait();
         }
         if !self.attached {
-            novacron_lab::end_guests(&self.data);
+            novacron_lab::kill_guests(&self.data);
         }
     }
 }

@@ -30,9 +30,11 @@ fn start_agent(fixture: &mut Fixture) {
 
 /// The affinity of the vCPUs, then of the emulator threads.
 fn affinity(fixture: &Fixture, uid: Uuid) -> String {
-    let Some((_, Some(affinity))) = fixture.machine.world.seats(uid) else { return String::new() };
-    let cpus: Vec<String> = affinity.cpus.iter().map(ToString::to_string).collect();
-    format!("{} / {}", cpus.join(" "), affinity.rest)
+    let Some((_, Some(affinity))) = fixture.machine.world.affinity(uid) else {
+        return String::new();
+    };
+    let cpus: Vec<String> = affinity.vcpus.iter().map(ToString::to_string).collect();
+    format!("{} / {}", cpus.join(" "), affinity.emulator)
 }
 
 #[tokio::test(start_paused = true)]
@@ -40,7 +42,7 @@ async fn guests_move_off_newly_pinned_cpus() {
     let mut fixture = fixture().await;
     let web = fixture.launch("web", RestartPolicy::Never).await;
     assert_eq!(affinity(&fixture, web), "0-7 / 0-7", "from its start");
-    let (cells, _) = fixture.machine.world.seats(web).unwrap();
+    let (cells, _) = fixture.machine.world.affinity(web).unwrap();
     assert_eq!((cells.len(), &cells[0].from), (1, &vec![0]));
 
     let own = VmSpec { numa: NumaPolicy::Interleave, pinned: true, cpus: 2, ..spec() };

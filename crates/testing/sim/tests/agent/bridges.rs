@@ -107,10 +107,12 @@ async fn restarted_agent_reattaches_detached_nics() {
     fixture.kill_agent().await;
     fixture.machine.world.remove_bridge("br0");
     fixture.machine.world.add_bridge("br0");
-    assert_eq!(fixture.machine.world.pulled(uid), [1]);
+    assert_eq!(fixture.machine.world.detached_nics(uid), [1]);
     fixture.start_agent();
     fixture
-        .wait_until("the NIC to be back", |fixture| fixture.machine.world.pulled(uid).is_empty())
+        .wait_until("the NIC to be back", |fixture| {
+            fixture.machine.world.detached_nics(uid).is_empty()
+        })
         .await;
 }
 

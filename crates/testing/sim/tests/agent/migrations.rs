@@ -329,7 +329,7 @@ async fn post_copy_recovers_or_reports_a_restart_at_every_crash_point() {
             let mut fixture = MigrationFixture::with(usize::from(millis % 2 == 0)).await;
             let task = fixture.migrate_by("n2", MigrationMode::PostCopy).await;
             fixture.advance(millis).await;
-            let in_post_copy = fixture.vm().status.is_handed_over();
+            let in_post_copy = fixture.vm().status.is_switched_over();
             fixture.restart_daemons(victim).await;
             let what = format!("{victim:?} after {millis} ms");
             fixture.wait_until_stable(task, &what).await;
@@ -540,7 +540,7 @@ async fn migration_that_would_exceed_its_downtime_is_refused() {
 async fn guest_started_after_an_older_cpu_joins_can_migrate_to_it() {
     let mut fixture = MigrationFixture::new().await;
     fixture.kill(1).await;
-    fixture.machines[1].world.lack("avx");
+    fixture.machines[1].world.remove_cpu_feature("avx");
     fixture.start(1);
     let has = |fixture: &MigrationFixture| {
         let node = fixture.user.get::<novacron_model::Node>("n2").unwrap().unwrap();
@@ -568,7 +568,7 @@ async fn guest_started_after_an_older_cpu_joins_can_migrate_to_it() {
 #[tokio::test(start_paused = true)]
 async fn the_oracle_sees_a_target_that_runs_too_early() {
     let mut fixture = MigrationFixture::new().await;
-    fixture.machines[1].world.let_arrivals_run();
+    fixture.machines[1].world.resume_incoming_early();
     fixture.migrate("n2").await;
     fixture.until("its arrival", |fixture| fixture.node() == "n2").await;
     assert!(!fixture.violations.is_empty());

@@ -20,8 +20,8 @@ struct LocalReplica {
 }
 
 impl ReplicaClient for LocalReplica {
-    fn follow(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>> {
-        let patches = self.server.follow(self.node.as_str(), known, Vec::new());
+    fn subscribe(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>> {
+        let patches = self.server.subscribe(self.node.as_str(), known, Vec::new());
         async move { patches.boxed() }.boxed()
     }
 

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_control::cluster::member::was_given;
+use novacron_control::cluster::member::was_assigned;
 use novacron_control::cluster::node::register;
 use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus};
 use novacron_model::cluster::node::NodeSpec;
@@ -150,7 +150,7 @@ impl TestCluster {
     /// commit is known to have succeeded.
     pub async fn add_member(&self, role: MemberRole) -> bool {
         let (state, now) = (self.store.snapshot(), self.user.clock.now());
-        let number = (1..u64::MAX).find(|number| !was_given(&state, *number)).unwrap();
+        let number = (1..u64::MAX).find(|number| !was_assigned(&state, *number)).unwrap();
         let meta = json!({
             "name": name(number), "uid": Uuid::now_v7(), "owner": "test", "revision": 0,
             "generation": 1, "created": now,

@@ -9,7 +9,7 @@ use super::{POLL_INTERVAL, Reporter, unchanged};
 
 pub(super) fn source(view: &View<'_>, reporter: &Reporter<'_>) -> Decision {
     match reporter.migration.step {
-        step if step.is_going() && view.guest.is_some() => {
+        step if step.is_in_progress() && view.guest.is_some() => {
             reporter.report_failure(Error::conflict("its guest was started"))
         }
         MigrationStep::Release if view.local_state.migration.transferring => {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use novacron_driver::Phase;
 use novacron_driver::TransferState;
-use novacron_model::compute::vm::{MigrationMode, MigrationStep, Passage, SideState};
+use novacron_model::compute::vm::{MigrationMode, MigrationStats, MigrationStep, SideState};
 use novacron_model::{Code, Error};
 
 use super::super::view::{Decision, Effect, Step, View};
@@ -23,7 +23,7 @@ use super::{POLL_INTERVAL, Reporter, cap_wait, guest_exited, transfer, unchanged
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Decides on the source while the guest still runs; `statistics` is the progress so far.
-pub(super) fn before_halt(reporter: &Reporter<'_>, statistics: Passage) -> Decision {
+pub(super) fn before_halt(reporter: &Reporter<'_>, statistics: MigrationStats) -> Decision {
     let Reporter { view, migration, .. } = *reporter;
     let migration_state = &view.local_state.migration;
     let is_due = migration.mode == MigrationMode::PostCopy || statistics.passes > 1;
@@ -109,7 +109,7 @@ pub(super) fn starved(reporter: &Reporter<'_>) -> Option<Error> {
 pub(super) fn abandoned(view: &View<'_>) -> Option<Decision> {
     let waited = view.uptime.saturating_sub(view.local_state.migration.starved_since?);
     // The hypervisor may just be slow to report that the memory is complete.
-    let is_certain = waited >= TIMEOUT || view.guest?.observed.phase != Phase::Arriving;
+    let is_certain = waited >= TIMEOUT || view.guest?.observed.phase != Phase::Incoming;
     Some(unchanged(
         view,
         if is_certain { Step::Do(Effect::Destroy) } else { Step::Wait(Some(POLL_INTERVAL)) },
@@ -117,8 +117,8 @@ pub(super) fn abandoned(view: &View<'_>) -> Option<Decision> {
 }
 
 /// The source's statistics, with the downtime measured until the guest resumed here.
-fn migration_stats(reporter: &Reporter<'_>) -> Option<Passage> {
+fn migration_stats(reporter: &Reporter<'_>) -> Option<MigrationStats> {
     let whole = reporter.view.local_state.migration.halt_notice?.passage;
     let switched = reporter.report.and_then(|report| report.passage).unwrap_or(whole);
-    Some(Passage { downtime_ms: switched.downtime_ms, ..whole })
+    Some(MigrationStats { downtime_ms: switched.downtime_ms, ..whole })
 }

@@ -110,7 +110,7 @@ fn refused_change_backs_off_exponentially() {
 
 #[test]
 fn failing_nic_attach_blocks_nothing() {
-    let out = Nic { mac: "02:00:00:00:00:01".into(), bridge: None, plug: NicLink::Out };
+    let out = Nic { mac: "02:00:00:00:00:01".into(), bridge: None, plug: NicLink::Detached };
     let (step, fixture) =
         run_step(&Fixture { nics: vec![out], ..with_spec_disks(&["data"]) }, Some("full"));
     assert_eq!(step, Step::Do(Effect::AttachNics));

@@ -63,7 +63,8 @@ fn failover_resets_failures_and_keeps_completed_commands() {
     let mut fixture = running();
     fixture.runtime.restarts = 5;
     fixture.runtime.retry_at = Some(NOW.plus(Seconds(60)));
-    fixture.runtime.done = OrdersDone { restore: 1, hold: 7, ..OrdersDone::default() };
+    fixture.runtime.done =
+        CompletedRequests { restore: 1, hold: 7, ..CompletedRequests::default() };
     fixture.vm.status.runtime = Some(fixture.runtime.clone());
     assert_eq!(initial_runtime::for_vm(&fixture.vm), fixture.runtime);
     let here = fixture.vm.status.placement.clone().unwrap();

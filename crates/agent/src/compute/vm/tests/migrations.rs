@@ -3,7 +3,8 @@
 use novacron_driver::{MigrationProgress, TransferState};
 use novacron_model::compute::vm::migration::DEADLINE;
 use novacron_model::compute::vm::{
-    Left, Migration, MigrationMethod, MigrationMode, MigrationStep, Passage, SideState,
+    Migration, MigrationCleanup, MigrationMethod, MigrationMode, MigrationStats, MigrationStep,
+    SideState,
 };
 
 use super::super::migration;
@@ -51,7 +52,7 @@ fn on_target(step: MigrationStep, phase: Option<Phase>) -> Fixture {
 
 fn sent(state: TransferState, phase: Phase) -> Guest {
     let mut guest = guest(phase);
-    let (passage, left) = (Passage::default(), Bytes(0));
+    let (passage, left) = (MigrationStats::default(), Bytes(0));
     guest.observed.transfer =
         Some(MigrationProgress { id: TASK, state, passage, left, mirrors: 0 });
     guest
@@ -91,7 +92,7 @@ fn a_guest_is_sent_once() {
         Some((Side::Source, SideState::Ready, true)),
         "its daemon has died"
     );
-    fixture.guest = Some(sent(TransferState::Done, Phase::Sent));
+    fixture.guest = Some(sent(TransferState::Done, Phase::Migrated));
     assert_eq!(reported(&fixture), Some((Side::Source, SideState::Done, false)));
     fixture.guest =
         Some(sent(TransferState::Failed("the connection broke".into()), Phase::Running));
@@ -103,7 +104,7 @@ fn a_guest_is_sent_once() {
 #[test]
 fn sent_guest_rolls_back_only_after_release() {
     let mut fixture = on_source(MigrationStep::Undo);
-    fixture.guest = Some(sent(TransferState::Done, Phase::Sent));
+    fixture.guest = Some(sent(TransferState::Done, Phase::Migrated));
     assert_eq!(fixture.step(), Step::Wait(None), "the target may have it still");
     fixture.vm.status.migration = on_source(MigrationStep::Release).vm.status.migration;
     assert_eq!(fixture.step(), Step::Do(Effect::RollBack));
@@ -111,7 +112,7 @@ fn sent_guest_rolls_back_only_after_release() {
     assert_eq!(reported(&fixture), Some((Side::Source, SideState::Back, false)));
     // The migration was rolled back while this node was lost.
     fixture.vm.status.migration = None;
-    fixture.guest = Some(sent(TransferState::Done, Phase::Sent));
+    fixture.guest = Some(sent(TransferState::Done, Phase::Migrated));
     assert_eq!(fixture.step(), Step::Do(Effect::RollBack));
     fixture.guest = Some(sent(TransferState::Active, Phase::Paused));
     assert_eq!(fixture.step(), Step::Do(Effect::RollBack), "halted for the final disk sync");
@@ -123,7 +124,7 @@ fn sent_guest_rolls_back_only_after_release() {
 fn target_stays_paused_until_the_switchover() {
     let mut fixture = on_target(MigrationStep::Prepare, None);
     assert_eq!(fixture.step(), Step::Do(Effect::StartIncoming));
-    fixture = on_target(MigrationStep::Prepare, Some(Phase::Arriving));
+    fixture = on_target(MigrationStep::Prepare, Some(Phase::Incoming));
     assert_eq!(reported(&fixture), Some((Side::Target, SideState::Ready, false)));
     fixture = on_target(MigrationStep::Copy, Some(Phase::Paused));
     assert_eq!(reported(&fixture), Some((Side::Target, SideState::Done, false)));
@@ -138,7 +139,7 @@ fn target_stays_paused_until_the_switchover() {
 
 #[test]
 fn rolled_back_migration_leaves_nothing_on_the_target() {
-    for phase in [Phase::Arriving, Phase::Paused] {
+    for phase in [Phase::Incoming, Phase::Paused] {
         assert_eq!(on_target(MigrationStep::Undo, Some(phase)).step(), destroy());
     }
     let fixture = on_target(MigrationStep::Undo, None);
@@ -160,7 +161,8 @@ fn source_kills_its_process_and_cleans_up_after_the_switchover() {
     let mut fixture = running();
     let placement = fixture.vm.status.placement.as_mut().unwrap();
     (placement.node, placement.epoch) = (Name::new("n2").ok(), 4);
-    fixture.vm.status.left = vec![Left { node: Name::new("n1").unwrap(), files: Vec::new() }];
+    fixture.vm.status.left =
+        vec![MigrationCleanup { node: Name::new("n1").unwrap(), files: Vec::new() }];
     assert_eq!(fixture.step(), destroy());
     fixture.guest = None;
     assert_eq!(fixture.step(), Step::Do(Effect::CleanUpSource));
@@ -173,7 +175,7 @@ fn source_kills_its_process_and_cleans_up_after_the_switchover() {
 #[test]
 fn guest_with_active_mirrors_is_rolled_back() {
     let mut fixture = on_source(MigrationStep::Copy);
-    fixture.guest = Some(sent(TransferState::Disks { alike: true }, Phase::Running));
+    fixture.guest = Some(sent(TransferState::Disks { in_sync: true }, Phase::Running));
     assert_eq!(
         reported(&fixture),
         Some((Side::Source, SideState::Ready, true)),
@@ -217,7 +219,7 @@ fn disks_of_a_stopped_vm_are_copied_until_the_target_has_them() {
     fixture.local_state.migration.transferring = true;
     assert!(matches!(fixture.step(), Step::Wait(Some(_))));
     fixture.local_state.migration.transferring = false;
-    let result = Ok(Passage::default());
+    let result = Ok(MigrationStats::default());
     fixture.local_state.migration.outcome = Some(TransferResult { task: TASK, result });
     let Step::Do(Effect::ReportMigration(Side::Source, done)) = fixture.step() else { panic!() };
     assert_eq!(done.state, SideState::Done);
@@ -258,7 +260,7 @@ fn post_copy_starts_after_one_pass_once_the_switchover_is_prepared() {
 #[test]
 fn a_process_that_serves_memory_outlives_its_lease_and_never_runs_again() {
     let mut fixture = on_source(MigrationStep::PostCopy);
-    fixture.guest = Some(sent(TransferState::PostCopy { broken: true }, Phase::Serving));
+    fixture.guest = Some(sent(TransferState::PostCopy { broken: true }, Phase::PostCopySource));
     fixture.lease.guarded = true;
     assert_eq!(fixture.step(), Step::Do(Effect::UnregisterFromWatchdog));
     fixture.lease.guarded = false;

@@ -1,6 +1,6 @@
 //! Filter for strict placement groups.
 
-use novacron_model::compute::group::{GroupPlace, GroupPolicy};
+use novacron_model::compute::group::{GroupPolicy, GroupTopology};
 
 use super::{CandidateNode, PlacementRequest, Rejection};
 use crate::compute::group::location_of;
@@ -21,8 +21,8 @@ fn check_group<'a>(
     let (name, spec) = (constraint.group.name(), &constraint.group.spec);
     let location = location_of(&candidate.node, spec.over);
     let (domain, relation) = match spec.over {
-        GroupPlace::Node => ("node", "there"),
-        GroupPlace::Zone => ("zone", "in the same zone"),
+        GroupTopology::Node => ("node", "there"),
+        GroupTopology::Zone => ("zone", "in the same zone"),
     };
     match (spec.policy, location) {
         (GroupPolicy::AntiAffinity, None) => Err(Rejection::NoZone(name)),

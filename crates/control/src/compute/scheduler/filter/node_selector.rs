@@ -1,6 +1,6 @@
 //! Node selector filter: the zone and labels that the VM requires.
 
-use novacron_model::compute::vm::On;
+use novacron_model::compute::vm::VmNodeSelector;
 
 use super::{CandidateNode, PlacementRequest, Rejection};
 
@@ -16,7 +16,7 @@ pub(super) fn check<'a>(
 
 pub(in crate::compute::scheduler) fn matches<'a>(
     candidate: &CandidateNode,
-    on: &'a On,
+    on: &'a VmNodeSelector,
 ) -> Result<(), Rejection<'a>> {
     let spec = &candidate.node.spec;
     if let Some(zone) = on.zone.as_ref().filter(|zone| spec.zone.as_ref() != Some(*zone)) {

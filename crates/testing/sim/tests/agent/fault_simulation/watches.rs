@@ -96,8 +96,8 @@ impl Watcher {
     fn on_change(&mut self, change: &Change) -> Result<(), String> {
         let value = match change {
             Change::Entry { entry, .. } => &entry.value,
-            Change::Family { records, .. } => &records[0].value,
-            Change::Gone { family: key, .. } => return Err(format!("nobody has deleted {key}")),
+            Change::Updated { records, .. } => &records[0].value,
+            Change::Removed { key, .. } => return Err(format!("nobody has deleted {key}")),
         };
         self.advance(change.revision())?;
         self.received.send_modify(|received| received.push(id(value)));

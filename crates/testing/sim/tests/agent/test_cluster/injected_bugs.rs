@@ -55,7 +55,7 @@ async fn resume_sources(target: SimWorld, worlds: Vec<SimWorld>) {
         for source in &sources {
             if target.running().iter().any(|(uid, _)| *uid == event.uid)
                 && let Ok(Some(guest)) = source.find(event.uid).await
-                && source.observe(&guest).await.is_ok_and(|seen| seen.phase == Phase::Sent)
+                && source.observe(&guest).await.is_ok_and(|seen| seen.phase == Phase::Migrated)
             {
                 // It may have been ended in this moment.
                 let _ = source.roll_back(&guest, false).await;
