@@ -66,13 +66,13 @@ impl Permissions {
 
     /// The permissions of a built-in role.
     pub fn of_role(role: &str, reach: Reach) -> Option<Self> {
-        let index = ROLES.iter().position(|each| *each == role)?;
+        let index = ROLES.iter().position(|name| *name == role)?;
         Some(BUILT_IN[index][reach as usize])
     }
 
     /// The permissions that a custom role lists, limited to those of `admin` at the same scope.
-    pub fn listed(texts: &[String], reach: Reach) -> Self {
-        let listed = |(kind, verb)| texts.iter().any(|text| permission::means(text, kind, verb));
+    pub fn listed(patterns: &[String], reach: Reach) -> Self {
+        let listed = |(kind, verb)| patterns.iter().any(|text| permission::means(text, kind, verb));
         Self::from_flags(permission::each().map(listed))
             & Self::of_role(ROLES[0], reach).unwrap_or_default()
     }
@@ -126,16 +126,16 @@ impl BitOrAssign for Permissions {
 mod tests {
     use super::*;
 
-    fn may(role: &str, reach: Reach, text: &str) -> bool {
+    fn has_permission(role: &str, reach: Reach, text: &str) -> bool {
         let (kind, verb) = text.split_once(':').unwrap();
         let permission = Permission::find(kind, verb).unwrap_or_else(|| panic!("no {text}"));
         Permissions::of_role(role, reach).unwrap().has(permission)
     }
 
     #[test]
-    fn roles_permit_what_they_are_for() {
+    fn built_in_roles_have_the_expected_permissions() {
         use Reach::{Organization, Project, System};
-        for (role, reach, can, cannot) in [
+        for (role, reach, allowed, denied) in [
             ("viewer", Project, "vm:read task:read grant:read", "vm:start vm:console node:read"),
             ("member", Project, "vm:create vm:exec image:create", "grant:create vm:migrate"),
             ("operator", Project, "vm:create project:update", "project:delete node:drain"),
@@ -151,17 +151,17 @@ mod tests {
             ("viewer", System, "node:read user:read", "node:drain system:metrics"),
             ("admin", System, "system:backup join-token:create role:create", ""),
         ] {
-            for text in can.split_whitespace() {
-                assert!(may(role, reach, text), "{role} may not {text}, {reach:?}");
+            for text in allowed.split_whitespace() {
+                assert!(has_permission(role, reach, text), "{role} may not {text}, {reach:?}");
             }
-            for text in cannot.split_whitespace() {
-                assert!(!may(role, reach, text), "{role} may {text}, {reach:?}");
+            for text in denied.split_whitespace() {
+                assert!(!has_permission(role, reach, text), "{role} may {text}, {reach:?}");
             }
         }
     }
 
     #[test]
-    fn a_role_has_no_more_than_a_greater_one_and_no_more_in_a_smaller_place() {
+    fn lesser_roles_and_narrower_scopes_never_add_permissions() {
         for (greater, lesser) in ROLES.iter().zip(&ROLES[1..]) {
             for reach in [Reach::System, Reach::Organization, Reach::Project] {
                 let of = |role: &str| Permissions::of_role(role, reach).unwrap();
@@ -176,10 +176,10 @@ mod tests {
     }
 
     #[test]
-    fn listed_permissions_end_where_an_admins_do() {
-        let texts = ["vm:*", "*:read", "node:drain"].map(str::to_owned);
+    fn custom_roles_are_limited_to_admin_permissions() {
+        let patterns = ["vm:*", "*:read", "node:drain"].map(str::to_owned);
         let has = |reach, kind, verb| {
-            Permissions::listed(&texts, reach).has(Permission::find(kind, verb).unwrap())
+            Permissions::listed(&patterns, reach).has(Permission::find(kind, verb).unwrap())
         };
         assert!(has(Reach::Project, "vm", "start") && has(Reach::Project, "task", "read"));
         assert!(!has(Reach::Project, "vm", "migrate") && !has(Reach::Project, "volume", "create"));
@@ -190,9 +190,9 @@ mod tests {
     fn no_two_permissions_share_a_bit() {
         for (kind, verb) in permission::each() {
             let only = Permissions::listed(&[format!("{kind}:{verb}")], Reach::System);
-            let held =
+            let granted =
                 permission::each().filter(|(k, v)| only.has(Permission::find(k, v).unwrap()));
-            assert_eq!(held.collect::<Vec<_>>(), [(kind, verb)]);
+            assert_eq!(granted.collect::<Vec<_>>(), [(kind, verb)]);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The rights of a user, as grants and roles of one snapshot give them.
+//! A user's effective permissions, computed from the grants and roles in one snapshot.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use serde::Deserialize;
 
 use crate::permissions::{Permission, Permissions, Reach};
 
-/// Where something is to be done.
+/// The scope in which a permission is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessScope<'a> {
     System,
     Organization(&'a str),
-    /// As it is written: `team`, `acme:web`.
+    /// The full name: `team`, `acme:web`.
     Project(&'a str),
 }
 
@@ -37,46 +37,47 @@ pub struct UserPermissions {
 }
 
 impl UserPermissions {
-    /// Of somebody whom nothing limits.
+    /// The permissions of an unrestricted caller.
     pub fn all() -> Self {
         Self { system: Permissions::ALL, ..Self::default() }
     }
 
-    pub fn of(at: &Snapshot, user: &UserRef) -> Self {
-        let mut rights = Self::default();
-        for key in at.indexed(GRANTEE_INDEX, &user.uid.to_string(), "") {
-            // One that this version cannot read gives nothing.
-            let Some(record) = at.get(key.as_str()) else { continue };
+    pub fn of(state: &Snapshot, user: &UserRef) -> Self {
+        let mut permissions = Self::default();
+        for key in state.indexed(GRANTEE_INDEX, &user.uid.to_string(), "") {
+            // A grant that this version cannot decode gives no permissions.
+            let Some(record) = state.get(key.as_str()) else { continue };
             let Some(Stored { spec }) = read::<Stored>(record) else { continue };
-            let place = scope_of(&spec);
-            if is_still_there(at, record, place) {
-                let given = permissions_of(at, spec.role.as_str(), place.reach());
-                *rights.slot(place) |= given.unwrap_or_default();
+            let scope = scope_of(&spec);
+            if scope_exists(state, record, scope) {
+                let granted = permissions_of(state, spec.role.as_str(), scope.reach());
+                *permissions.entry_mut(scope) |= granted.unwrap_or_default();
             }
         }
-        rights
+        permissions
     }
 
-    /// What may be done in a place, by whichever grant.
-    pub fn at(&self, place: AccessScope<'_>) -> Permissions {
-        self.system | self.within(place)
+    /// The permissions in a scope, from all grants.
+    pub fn at(&self, scope: AccessScope<'_>) -> Permissions {
+        self.system | self.scoped_permissions(scope)
     }
 
-    /// Whether somebody learns that a place is there: he has a role in it, or may see all of its kind.
-    pub fn know(&self, place: AccessScope<'_>) -> bool {
-        let kind = match place {
+    /// Whether the user may learn that a scope exists: they have a role in it, or can read all
+    /// objects of its kind.
+    pub fn know(&self, scope: AccessScope<'_>) -> bool {
+        let kind = match scope {
             AccessScope::System => return true,
             AccessScope::Organization(_) => Organization::KIND,
             AccessScope::Project(_) => Project::KIND,
         };
         let all = Permission::find(kind, "read").is_some_and(|read| self.system.has(read));
-        all || !self.within(place).is_none()
+        all || !self.scoped_permissions(scope).is_none()
     }
 
-    /// Without what he may do everywhere.
-    fn within(&self, place: AccessScope<'_>) -> Permissions {
+    /// The permissions in a scope, excluding system-wide ones.
+    fn scoped_permissions(&self, scope: AccessScope<'_>) -> Permissions {
         let organization = |name: &str| self.organizations.get(name).copied().unwrap_or_default();
-        match place {
+        match scope {
             AccessScope::System => Permissions::default(),
             AccessScope::Organization(name) => organization(name),
             AccessScope::Project(name) => {
@@ -86,37 +87,37 @@ impl UserPermissions {
         }
     }
 
-    /// Whether somebody with these rights may do all that one with others may.
+    /// Whether these permissions include all of `other`, in every scope.
     pub fn cover(&self, other: &Self) -> bool {
         let organizations = other.organizations.iter();
         let projects = other.projects.iter();
         self.system.covers(other.system)
             && organizations
-                .map(|(name, held)| (AccessScope::Organization(name), held))
-                .chain(projects.map(|(name, held)| (AccessScope::Project(name), held)))
-                .all(|(place, held)| self.at(place).covers(*held))
+                .map(|(name, granted)| (AccessScope::Organization(name), granted))
+                .chain(projects.map(|(name, granted)| (AccessScope::Project(name), granted)))
+                .all(|(scope, granted)| self.at(scope).covers(*granted))
     }
 
-    /// What is left for a token that has fewer rights than its user: those of a role, or of one project.
-    pub fn narrowed(&self, at: &Snapshot, role: Option<&str>, project: Option<&str>) -> Self {
-        let mut left = match project {
+    /// The permissions of a token that is restricted to a role or a project.
+    pub fn narrowed(&self, state: &Snapshot, role: Option<&str>, project: Option<&str>) -> Self {
+        let mut restricted = match project {
             None => self.clone(),
             Some(name) => {
-                let held = self.at(AccessScope::Project(name));
-                let most = Permissions::of_role("admin", Reach::Project).unwrap_or_default();
-                Self { projects: [(name.to_owned(), held & most)].into(), ..Self::default() }
+                let granted = self.at(AccessScope::Project(name));
+                let limit = Permissions::of_role("admin", Reach::Project).unwrap_or_default();
+                Self { projects: [(name.to_owned(), granted & limit)].into(), ..Self::default() }
             }
         };
-        let Some(role) = role else { return left };
-        let most = |reach| permissions_of(at, role, reach).unwrap_or_default();
-        left.system = left.system & most(Reach::System);
-        left.organizations.values_mut().for_each(|it| *it = *it & most(Reach::Organization));
-        left.projects.values_mut().for_each(|it| *it = *it & most(Reach::Project));
-        left
+        let Some(role) = role else { return restricted };
+        let limit = |reach| permissions_of(state, role, reach).unwrap_or_default();
+        restricted.system = restricted.system & limit(Reach::System);
+        restricted.organizations.values_mut().for_each(|it| *it = *it & limit(Reach::Organization));
+        restricted.projects.values_mut().for_each(|it| *it = *it & limit(Reach::Project));
+        restricted
     }
 
-    fn slot(&mut self, place: AccessScope<'_>) -> &mut Permissions {
-        match place {
+    fn entry_mut(&mut self, scope: AccessScope<'_>) -> &mut Permissions {
+        match scope {
             AccessScope::System => &mut self.system,
             AccessScope::Organization(name) => {
                 self.organizations.entry(name.to_owned()).or_default()
@@ -126,10 +127,10 @@ impl UserPermissions {
     }
 }
 
-/// What a role permits where it is granted that far. `None`: there is no such role.
-pub fn permissions_of(at: &Snapshot, role: &str, reach: Reach) -> Option<Permissions> {
+/// The permissions of a role that is granted at `reach`. `None`: there is no such role.
+pub fn permissions_of(state: &Snapshot, role: &str, reach: Reach) -> Option<Permissions> {
     Permissions::of_role(role, reach).or_else(|| {
-        let role = object::get::<Role>(at, None, role).ok()??;
+        let role = object::get::<Role>(state, None, role).ok()??;
         Some(Permissions::listed(&role.spec.permissions, reach))
     })
 }
@@ -142,16 +143,16 @@ fn scope_of(grant: &GrantSpec) -> AccessScope<'_> {
     }
 }
 
-/// Another place may have the name of the one that the grant was made for.
-fn is_still_there(at: &Snapshot, grant: &Record, place: AccessScope<'_>) -> bool {
-    let family = match place {
+/// Compares uids, because the grant's scope may have been deleted and its name reused.
+fn scope_exists(state: &Snapshot, grant: &Record, scope: AccessScope<'_>) -> bool {
+    let object_key = match scope {
         AccessScope::System => return true,
         AccessScope::Organization(name) => key::object::<Organization>(None, name),
         AccessScope::Project(name) => key::object::<Project>(None, name),
     };
-    let uid = at.get(&family).and_then(read::<Head>).map(|head| head.meta.uid);
-    let meant = grant.index.iter().find(|(name, _)| name == GRANT_SCOPE_INDEX).map(|(_, uid)| uid);
-    uid.is_some() && uid.as_ref() == meant
+    let uid = state.get(&object_key).and_then(read::<Head>).map(|head| head.meta.uid);
+    let granted_uid = grant.index.iter().find(|(name, _)| name == PLACE_INDEX).map(|(_, uid)| uid);
+    uid.is_some() && uid.as_ref() == granted_uid
 }
 
 #[derive(Deserialize)]
@@ -183,7 +184,7 @@ mod tests {
 
     use super::*;
 
-    /// Uids are the numbers that stand behind `n`.
+    /// A uid that ends in `n`.
     fn uid(n: u8) -> String {
         format!("00000000-0000-7000-8000-0000000000{n:02x}")
     }
@@ -197,17 +198,17 @@ mod tests {
         object::create(txn, None, &object, rows.collect()).unwrap();
     }
 
-    /// Ana, who is number 1, has a role in a place, given by grant `n`.
-    fn grant(txn: &mut Txn, n: u8, role: &str, place: &Value, on: &str) {
+    /// Adds grant `n`, which gives user ana (uid 1) a role in a scope.
+    fn grant(txn: &mut Txn, n: u8, role: &str, scope: &Value, scope_uid: &str) {
         let mut spec = json!({ "role": role, "user": { "name": "ana", "uid": uid(1) } });
-        for (field, name) in place.as_object().unwrap() {
+        for (field, name) in scope.as_object().unwrap() {
             spec[field] = name.clone();
         }
-        let rows = [(GRANTEE_INDEX, uid(1)), (GRANT_SCOPE_INDEX, on.to_owned())];
+        let rows = [(GRANTEE_INDEX, uid(1)), (PLACE_INDEX, scope_uid.to_owned())];
         put::<Grant>(txn, &uid(n), n, &spec, &rows);
     }
 
-    fn world(build: impl FnOnce(&mut Txn)) -> Snapshot {
+    fn snapshot_with(build: impl FnOnce(&mut Txn)) -> Snapshot {
         let mut txn = Txn::new();
         put::<Project>(&mut txn, "team", 10, &json!({}), &[]);
         put::<Organization>(&mut txn, "acme", 11, &json!({}), &[]);
@@ -218,81 +219,86 @@ mod tests {
         Snapshot::new(Arc::new(State::default())).after(&txn).unwrap()
     }
 
-    fn ana(at: &Snapshot) -> UserPermissions {
+    fn ana(state: &Snapshot) -> UserPermissions {
         UserPermissions::of(
-            at,
+            state,
             &serde_json::from_value(json!({ "name": "ana", "uid": uid(1) })).unwrap(),
         )
     }
 
-    fn may(rights: &UserPermissions, place: AccessScope<'_>, text: &str) -> bool {
+    fn has_permission(permissions: &UserPermissions, scope: AccessScope<'_>, text: &str) -> bool {
         let (kind, verb) = text.split_once(':').unwrap();
-        rights.at(place).has(Permission::find(kind, verb).unwrap())
+        permissions.at(scope).has(Permission::find(kind, verb).unwrap())
     }
 
     #[test]
-    fn a_grant_counts_in_its_place_and_in_what_lies_there() {
-        let rights = ana(&world(|txn| {
+    fn grant_applies_to_its_scope_and_nested_scopes() {
+        let permissions = ana(&snapshot_with(|txn| {
             grant(txn, 20, "member", &json!({ "project": "team" }), &uid(10));
             grant(txn, 21, "admin", &json!({ "organization": "acme" }), &uid(11));
         }));
-        assert!(may(&rights, AccessScope::Project("team"), "vm:create"));
-        assert!(!may(&rights, AccessScope::Project("team"), "grant:create"));
+        assert!(has_permission(&permissions, AccessScope::Project("team"), "vm:create"));
+        assert!(!has_permission(&permissions, AccessScope::Project("team"), "grant:create"));
         for project in ["acme:web", "acme:later"] {
-            assert!(may(&rights, AccessScope::Project(project), "grant:create"), "{project}");
+            assert!(
+                has_permission(&permissions, AccessScope::Project(project), "grant:create"),
+                "{project}"
+            );
         }
-        assert!(may(&rights, AccessScope::Organization("acme"), "project:create"));
+        assert!(has_permission(&permissions, AccessScope::Organization("acme"), "project:create"));
         for foreign in [
             AccessScope::System,
             AccessScope::Organization("default"),
             AccessScope::Project("other"),
         ] {
-            assert!(rights.at(foreign).is_none(), "{foreign:?}");
+            assert!(permissions.at(foreign).is_none(), "{foreign:?}");
         }
     }
 
     #[test]
-    fn a_grant_dies_with_the_place_that_it_was_made_for() {
-        let rights = ana(&world(|txn| {
+    fn grant_is_ignored_after_its_scope_is_deleted_or_recreated() {
+        let permissions = ana(&snapshot_with(|txn| {
             grant(txn, 20, "admin", &json!({ "project": "team" }), &uid(99));
             grant(txn, 21, "admin", &json!({ "project": "gone" }), &uid(98));
         }));
-        assert_eq!(rights, UserPermissions::default());
+        assert_eq!(permissions, UserPermissions::default());
     }
 
     #[test]
-    fn a_role_of_ones_own_gives_what_it_lists_as_far_as_the_place_allows() {
-        let rights = ana(&world(|txn| {
+    fn custom_role_is_limited_by_the_grant_scope() {
+        let permissions = ana(&snapshot_with(|txn| {
             grant(txn, 20, "checks", &json!({ "project": "team" }), &uid(10));
             grant(txn, 21, "nothing-such", &json!({}), "system");
         }));
-        assert!(may(&rights, AccessScope::Project("team"), "vm:exec"));
-        assert!(!may(&rights, AccessScope::Project("team"), "vm:start"));
-        assert!(!may(&rights, AccessScope::Project("team"), "node:read"));
-        assert!(rights.at(AccessScope::System).is_none());
+        assert!(has_permission(&permissions, AccessScope::Project("team"), "vm:exec"));
+        assert!(!has_permission(&permissions, AccessScope::Project("team"), "vm:start"));
+        assert!(!has_permission(&permissions, AccessScope::Project("team"), "node:read"));
+        assert!(permissions.at(AccessScope::System).is_none());
     }
 
     #[test]
-    fn rights_are_compared_and_narrowed_place_by_place() {
-        let at = world(|txn| {
+    fn permissions_are_compared_and_restricted_per_scope() {
+        let state = snapshot_with(|txn| {
             grant(txn, 20, "admin", &json!({ "organization": "acme" }), &uid(11));
             grant(txn, 21, "viewer", &json!({ "project": "team" }), &uid(10));
         });
-        let rights = ana(&at);
-        let web = rights.narrowed(&at, None, Some("acme:web"));
-        let looks = rights.narrowed(&at, Some("viewer"), None);
-        let checks = rights.narrowed(&at, Some("checks"), Some("acme:web"));
-        assert!(may(&web, AccessScope::Project("acme:web"), "vm:create"));
+        let permissions = ana(&state);
+        let web = permissions.narrowed(&state, None, Some("acme:web"));
+        let viewer = permissions.narrowed(&state, Some("viewer"), None);
+        let checks = permissions.narrowed(&state, Some("checks"), Some("acme:web"));
+        assert!(has_permission(&web, AccessScope::Project("acme:web"), "vm:create"));
         assert!(web.at(AccessScope::Organization("acme")).is_none());
-        assert!(may(&looks, AccessScope::Project("acme:web"), "vm:read"));
-        assert!(!may(&looks, AccessScope::Project("acme:web"), "vm:create"));
-        assert!(may(&checks, AccessScope::Project("acme:web"), "vm:exec"));
-        for less in [&web, &looks, &checks] {
+        assert!(has_permission(&viewer, AccessScope::Project("acme:web"), "vm:read"));
+        assert!(!has_permission(&viewer, AccessScope::Project("acme:web"), "vm:create"));
+        assert!(has_permission(&checks, AccessScope::Project("acme:web"), "vm:exec"));
+        for subset in [&web, &viewer, &checks] {
             assert!(
-                rights.cover(less) && !less.cover(&rights) && UserPermissions::all().cover(less)
+                permissions.cover(subset)
+                    && !subset.cover(&permissions)
+                    && UserPermissions::all().cover(subset)
             );
         }
-        let looks = UserPermissions::all().narrowed(&at, Some("viewer"), None);
-        assert!(may(&looks, AccessScope::Project("team"), "vm:read"));
+        let viewer = UserPermissions::all().narrowed(&state, Some("viewer"), None);
+        assert!(has_permission(&viewer, AccessScope::Project("team"), "vm:read"));
     }
 }

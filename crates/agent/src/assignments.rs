@@ -23,27 +23,27 @@ use crate::node::{Node, project_of};
 use crate::storage::{image, volume};
 
 /// Delay before a retry.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(node: Arc<Node>) {
     stale_guests::kill_stale_guests(&node).await;
     loop {
-        let at = node.store.snapshot();
-        let mut placed = node.store.watch(placed_here(&node), at.revision());
-        let mut snapshots = node.store.watch(all::<VmSnapshot>(), at.revision());
+        let state = node.store.snapshot();
+        let mut placed = node.store.watch(placed_here(&node), state.revision());
+        let mut snapshots = node.store.watch(select_all::<VmSnapshot>(), state.revision());
         // Includes other nodes' images, because this node may have a copy.
-        let mut images = node.store.watch(all::<Image>(), at.revision());
-        let mut members = node.store.watch(all::<Member>(), at.revision());
+        let mut images = node.store.watch(select_all::<Image>(), state.revision());
+        let mut members = node.store.watch(select_all::<Member>(), state.revision());
         let own = Selection::Prefix(key::object::<NodeKind>(None, node.name()));
-        let mut own = node.store.watch(own, at.revision());
-        if let Err(error) = rejoin::rejoin_cluster(&node, &at).await {
+        let mut own = node.store.watch(own, state.revision());
+        if let Err(error) = rejoin::rejoin_cluster(&node, &state).await {
             tracing::warn!(%error, "cannot report that this node is back");
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
             continue;
         }
-        list(&node, &at);
+        relist_assignments(&node, &state);
         let watches = [&mut placed, &mut snapshots, &mut images, &mut members, &mut own];
-        if follow(&node, watches).await.is_none() {
+        if watch_assignments(&node, watches).await.is_none() {
             return;
         }
     }
@@ -55,13 +55,13 @@ pub(crate) fn placed_here(node: &Node) -> Selection {
     Selection::Index { prefix: String::new(), name, value }
 }
 
-fn all<K: Kind>() -> Selection {
+fn select_all<K: Kind>() -> Selection {
     Selection::Prefix(key::prefix::<K>(None))
 }
 
 /// Turns changes into wake-ups until a relist is due. Returns `None` when the agent or the store
 /// shuts down.
-async fn follow(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option<()> {
+async fn watch_assignments(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option<()> {
     let [placed, snapshots, images, members, own] = watches;
     let relist = sleep(node.config.timing.relist);
     tokio::pin!(relist);
@@ -85,12 +85,12 @@ async fn follow(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option<()> {
         let Ok(changes) = changes else { return Some(()) };
         for change in changes {
             match change {
-                Change::Updated { key: family, records, .. } => {
+                Change::Family { family: object_key, records, .. } => {
                     let records: Vec<&Record> = records.iter().collect();
-                    hint(node, &family, &records);
+                    wake_if_needed(node, &object_key, &records);
                 }
-                Change::Removed { key: family, .. } => {
-                    node.actors.wake(&family);
+                Change::Gone { family: object_key, .. } => {
+                    node.actors.wake(&object_key);
                 }
                 Change::Entry { .. } => {}
             }
@@ -98,125 +98,128 @@ async fn follow(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option<()> {
     }
 }
 
-fn list(node: &Arc<Node>, at: &Snapshot) {
-    for family in at.indexed(key::NODE_INDEX, node.name(), "") {
-        hint(node, &family, &at.object_records(family.as_str()));
+fn relist_assignments(node: &Arc<Node>, state: &Snapshot) {
+    for object_key in state.indexed(key::NODE_INDEX, node.name(), "") {
+        wake_if_needed(node, &object_key, &state.object_records(object_key.as_str()));
     }
-    for snapshot in object::list::<VmSnapshot>(at, None) {
+    for snapshot in object::list::<VmSnapshot>(state, None) {
         if matches!(snapshot.status.state, SnapshotState::Creating | SnapshotState::Deleting)
-            && let Some(vm) = at.object_records(&family_of_snapshot(at, &snapshot)).first()
+            && let Some(vm) = state.object_records(&vm_key_of_snapshot(state, &snapshot)).first()
         {
             wake(node, &Key::new(vm.key.object_key()));
         }
     }
     let images = key::prefix::<Image>(None);
-    for record in at.scan(&images, &images).filter(|record| record.key.section().is_none()) {
-        hint(node, &record.key, &at.object_records(record.key.as_str()));
+    for record in state.scan(&images, &images).filter(|record| record.key.section().is_none()) {
+        wake_if_needed(node, &record.key, &state.object_records(record.key.as_str()));
     }
     // Also wake actors whose objects have left the selection meanwhile.
-    for family in node.actors.active_keys() {
-        node.actors.wake(&family);
+    for object_key in node.actors.seated() {
+        node.actors.wake(&object_key);
     }
 }
 
-fn work_for(family: &Key) -> AgentWork {
-    KindId::of_key(family.as_str()).map_or(AgentWork::None, |kind| kind.descriptor().agent)
+fn work_for(object_key: &Key) -> AgentWork {
+    KindId::of_key(object_key.as_str()).map_or(AgentWork::None, |kind| kind.descriptor().agent)
 }
 
-fn hint(node: &Arc<Node>, family: &Key, records: &[&Record]) {
-    let hinted = match work_for(family) {
+fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
+    let result = match work_for(object_key) {
         AgentWork::VmActor => object::assemble::<Vm>(records).map(|vm| {
             if vm.is_some_and(|vm| !vm::is_idle(&vm)) {
-                wake(node, family);
+                wake(node, object_key);
             } else {
-                node.actors.wake(family);
+                node.actors.wake(object_key);
             }
         }),
         AgentWork::VolumeActor => object::assemble::<Volume>(records).map(|volume| {
             if let Some(volume) = volume {
-                hint_volume(node, family, &volume);
+                wake_for_volume(node, object_key, &volume);
             }
         }),
         AgentWork::ImageActor => object::assemble::<Image>(records).map(|image| {
             if image.is_some_and(|image| !image::is_idle(node.name(), &image)) {
-                wake(node, family);
+                wake(node, object_key);
             }
         }),
-        AgentWork::VmSnapshot => hint_snapshot(node, family),
+        AgentWork::VmSnapshot => wake_for_snapshot(node, object_key),
         AgentWork::None => Ok(()),
     };
-    if let Err(error) = hinted {
-        tracing::warn!(%family, %error, "cannot read object; skipping it");
+    if let Err(error) = result {
+        tracing::warn!(%object_key, %error, "cannot read object; skipping it");
     }
 }
 
 /// Wakes a volume's own actor and the actor of the VM that waits for it.
-fn hint_volume(node: &Arc<Node>, family: &Key, volume: &Object<Volume>) {
+fn wake_for_volume(node: &Arc<Node>, object_key: &Key, volume: &Object<Volume>) {
     if !volume::is_idle(volume) {
-        wake(node, family);
+        wake(node, object_key);
     }
-    let Ok(project) = project_of(family) else { return };
-    let at = node.store.snapshot();
+    let Ok(project) = project_of(object_key) else { return };
+    let state = node.store.snapshot();
     // The source volume's VM may be waiting for the copy to finish.
     let source = volume.spec.source.as_ref().and_then(|source| {
-        object::get::<Volume>(&at, Some(project), source.volume.as_str()).ok().flatten()
+        object::get::<Volume>(&state, Some(project), source.volume.as_str()).ok().flatten()
     });
     let attachments = [
         volume.status.attachment.as_ref(),
         source.as_ref().and_then(|source| source.status.attachment.as_ref()),
     ];
     for attachment in attachments.into_iter().flatten() {
-        hint_vm(node, &Key::from(key::object::<Vm>(Some(project), attachment.vm.as_str())));
+        wake_vm_if_needed(
+            node,
+            &Key::from(key::object::<Vm>(Some(project), attachment.vm.as_str())),
+        );
     }
 }
 
-fn hint_vm(node: &Arc<Node>, family: &Key) {
-    let at = node.store.snapshot();
-    let Ok(Some(vm)) = object::by_key::<Vm>(&at, family.as_str()) else { return };
+fn wake_vm_if_needed(node: &Arc<Node>, object_key: &Key) {
+    let state = node.store.snapshot();
+    let Ok(Some(vm)) = object::by_key::<Vm>(&state, object_key.as_str()) else { return };
     // A VM that failed because a disk was missing stays idle until the disk is ready.
     if vm.status.state == VmState::Failed || !vm::is_idle(&vm) {
-        wake(node, family);
+        wake(node, object_key);
     }
 }
 
 /// Wakes the actor of a snapshot's VM, which does the snapshot work.
-fn hint_snapshot(node: &Arc<Node>, family: &Key) -> Result<()> {
-    let at = node.store.snapshot();
-    let Some(snapshot) = object::by_key::<VmSnapshot>(&at, family.as_str())? else {
+fn wake_for_snapshot(node: &Arc<Node>, object_key: &Key) -> Result<()> {
+    let state = node.store.snapshot();
+    let Some(snapshot) = object::by_key::<VmSnapshot>(&state, object_key.as_str())? else {
         return Ok(());
     };
     if snapshot.status.state != SnapshotState::Ready {
-        wake(node, &Key::from(family_of_snapshot(&at, &snapshot)));
+        wake(node, &Key::from(vm_key_of_snapshot(&state, &snapshot)));
     }
     Ok(())
 }
 
-fn family_of_snapshot(at: &Snapshot, snapshot: &Object<VmSnapshot>) -> String {
+fn vm_key_of_snapshot(state: &Snapshot, snapshot: &Object<VmSnapshot>) -> String {
     let project = snapshot.meta.project.as_ref();
     let project = project.and_then(|name| {
-        object::get::<novacron_model::Project>(at, None, name.as_str()).ok().flatten()
+        object::get::<novacron_model::Project>(state, None, name.as_str()).ok().flatten()
     });
     key::object::<Vm>(project.map(|project| project.meta.uid), snapshot.spec.vm.as_str())
 }
 
 /// Wakes the object's actor, or starts one.
-pub(crate) fn wake(node: &Arc<Node>, family: &Key) {
-    if node.actors.wake(family) || node.shutdown.is_cancelled() {
+pub(crate) fn wake(node: &Arc<Node>, object_key: &Key) {
+    if node.actors.wake(object_key) || node.ending.is_cancelled() {
         return;
     }
-    let Some(seat) = node.actors.acquire_slot(family) else {
-        node.actors.wake(family);
+    let Some(slot) = node.actors.acquire_slot(object_key) else {
+        node.actors.wake(object_key);
         return;
     };
-    match work_for(family) {
-        AgentWork::VmActor => act(node, vm::actor::run(node.clone(), seat)),
-        AgentWork::VolumeActor => act(node, volume::run(node.clone(), seat)),
-        AgentWork::ImageActor => act(node, image::run(node.clone(), seat)),
-        AgentWork::VmSnapshot | AgentWork::None => drop::<ActorSlot>(seat),
+    match work_for(object_key) {
+        AgentWork::VmActor => spawn_actor(node, vm::actor::run(node.clone(), slot)),
+        AgentWork::VolumeActor => spawn_actor(node, volume::run(node.clone(), slot)),
+        AgentWork::ImageActor => spawn_actor(node, image::run(node.clone(), slot)),
+        AgentWork::VmSnapshot | AgentWork::None => drop::<ActorSlot>(slot),
     }
 }
 
-fn act(node: &Node, actor: impl Future<Output = ()> + Send + 'static) {
+fn spawn_actor(node: &Node, actor: impl Future<Output = ()> + Send + 'static) {
     node.spawn(actor);
 }
 

@@ -1,10 +1,10 @@
 //! Authorization, checked before the resolvers that REST and GraphQL share.
 //!
 //! ```text
-//!  REST ────▶ gate ────────────▶ ask ─▶ resolvers ─▶ concern: objects that belong to tenants
-//!  GraphQL ─▶ graphql::caller ──▶ │                     │
-//!              needs: what each   └──── novacron-access ┘   roles and grants, from a snapshot
-//!              operation takes
+//!  REST ────▶ gate ────────────▶ authorize ─▶ resolvers ─▶ visibility: tenant-owned objects
+//!  GraphQL ─▶ graphql::caller ──▶ │                         │
+//!              requirements: per  └──── novacron-access ────┘   roles and grants
+//!              operation
 //! ```
 //!
 //! A caller without a user was authenticated by the host and is unrestricted. For all other callers
@@ -32,18 +32,18 @@ use crate::{audit, rate_limit};
 use requirements::Requirement;
 
 /// The caller's effective permissions; `None` means unrestricted.
-pub fn caller_permissions(at: &Snapshot, caller: &Caller) -> Option<UserPermissions> {
+pub fn caller_permissions(state: &Snapshot, caller: &Caller) -> Option<UserPermissions> {
     let limits = limits(caller);
-    let held = match (&caller.user, limits) {
+    let granted = match (&caller.user, limits) {
         (None, None) => return None,
-        (Some(user), _) => UserPermissions::of(at, user),
+        (Some(user), _) => UserPermissions::of(state, user),
         (None, Some(_)) => UserPermissions::all(),
     };
     Some(match limits {
-        None => held,
+        None => granted,
         Some(TokenLimits { role, project }) => {
             let project = project.as_ref().map(ProjectName::as_str);
-            held.narrowed(at, role.as_ref().map(Name::as_str), project)
+            granted.narrowed(state, role.as_ref().map(Name::as_str), project)
         }
     })
 }
@@ -56,71 +56,75 @@ pub fn limits(caller: &Caller) -> Option<&TokenLimits> {
     }
 }
 
-/// Authorizes an operation and applies rate limits. `need` is `None` for an operation that no table
+/// Authorizes an operation and applies rate limits. `requirement` is `None` for an operation that no table
 /// lists, which only unrestricted callers may use.
 pub fn authorize(
     api: &Api,
     caller: &Caller,
-    need: Option<Requirement>,
+    requirement: Option<Requirement>,
     project: Option<&str>,
 ) -> ApiResult<()> {
-    let decision = permit(api, caller, need, project);
-    let inside = decision.is_ok() && matches!(need, Some(Requirement::In(_)));
-    rate_limit::of_caller(api, caller, project.filter(|_| inside))?;
+    let decision = check_requirement(api, caller, requirement, project);
+    let in_project = decision.is_ok() && matches!(requirement, Some(Requirement::In(_)));
+    rate_limit::of_caller(api, caller, project.filter(|_| in_project))?;
     decision
 }
 
-fn permit(
+fn check_requirement(
     api: &Api,
     caller: &Caller,
-    need: Option<Requirement>,
+    requirement: Option<Requirement>,
     project: Option<&str>,
 ) -> ApiResult<()> {
-    let Some(rights) = caller_permissions(&api.store.snapshot(), caller) else { return Ok(()) };
-    let place = project.map_or(AccessScope::System, AccessScope::Project);
-    match need {
+    let Some(permissions) = caller_permissions(&api.store.snapshot(), caller) else {
+        return Ok(());
+    };
+    let scope = project.map_or(AccessScope::System, AccessScope::Project);
+    match requirement {
         Some(Requirement::Nothing) => Ok(()),
-        Some(Requirement::In(permission)) => decide(caller, &rights, permission, place),
+        Some(Requirement::In(permission)) => {
+            require_permission(caller, &permissions, permission, scope)
+        }
         Some(Requirement::System(permission)) => {
-            decide(caller, &rights, permission, AccessScope::System)
+            require_permission(caller, &permissions, permission, AccessScope::System)
         }
         None => Err(denied(caller, "a permission that no role grants")),
     }
 }
 
 /// Returns "not found" unless the caller has some permission in the project.
-pub fn enter(at: &Snapshot, caller: &Caller, project: &str) -> ApiResult<()> {
-    let place = AccessScope::Project(project);
-    if caller_permissions(at, caller).is_none_or(|rights| rights.know(place)) {
+pub fn enter(state: &Snapshot, caller: &Caller, project: &str) -> ApiResult<()> {
+    let scope = AccessScope::Project(project);
+    if caller_permissions(state, caller).is_none_or(|permissions| permissions.know(scope)) {
         return Ok(());
     }
-    audit::denied(caller, &format!("access to {place:?}"));
-    unknown(place).map_or(Ok(()), Err)
+    audit::denied(caller, &format!("to look into {scope:?}"));
+    scope_not_found(scope).map_or(Ok(()), Err)
 }
 
 /// Checks one permission in one scope.
-pub(crate) fn decide(
+pub(crate) fn require_permission(
     caller: &Caller,
-    rights: &UserPermissions,
+    permissions: &UserPermissions,
     permission: Permission,
-    place: AccessScope<'_>,
+    scope: AccessScope<'_>,
 ) -> ApiResult<()> {
-    let held = rights.at(place);
-    if held.has(permission) {
+    let granted = permissions.at(scope);
+    if granted.has(permission) {
         return Ok(());
     }
-    if !rights.know(place)
-        && let Some(unknown) = unknown(place)
+    if !permissions.know(scope)
+        && let Some(error) = scope_not_found(scope)
     {
-        audit::denied(caller, &format!("{permission} in {place:?}"));
-        return Err(unknown);
+        audit::denied(caller, &format!("{permission} in {scope:?}"));
+        return Err(error);
     }
-    let place = match place {
+    let scope = match scope {
         AccessScope::System => "on the whole system".to_owned(),
         AccessScope::Organization(name) => format!("in organization \"{name}\""),
         AccessScope::Project(name) => format!("in project \"{name}\""),
     };
-    Err(denied(caller, &format!("{permission} {place}")))
+    Err(denied(caller, &format!("{permission} {scope}")))
 }
 
 fn denied(caller: &Caller, what: &str) -> ApiError {
@@ -130,8 +134,8 @@ fn denied(caller: &Caller, what: &str) -> ApiError {
 }
 
 /// The "not found" error for a project or organization.
-fn unknown(place: AccessScope<'_>) -> Option<ApiError> {
-    match place {
+fn scope_not_found(scope: AccessScope<'_>) -> Option<ApiError> {
+    match scope {
         AccessScope::System | AccessScope::Organization(organization::DEFAULT) => None,
         AccessScope::Organization(name) => Some(Error::not_found(Organization::KIND, name).into()),
         AccessScope::Project(name) => Some(match ProjectName::new(name) {
@@ -143,18 +147,20 @@ fn unknown(place: AccessScope<'_>) -> Option<ApiError> {
 
 /// Returns when the caller's permissions change.
 pub async fn changed(api: &Api, caller: &Caller) {
-    let mut at = api.store.snapshot();
-    let Some(before) = caller_permissions(&at, caller) else { return std::future::pending().await };
+    let mut state = api.store.snapshot();
+    let Some(before) = caller_permissions(&state, caller) else {
+        return std::future::pending().await;
+    };
     loop {
         let watch =
-            |kind: &str| api.store.watch(Selection::Prefix(format!("{kind}/")), at.revision());
+            |kind: &str| api.store.watch(Selection::Prefix(format!("{kind}/")), state.revision());
         let (mut grants, mut roles) = (watch("grant"), watch("role"));
         tokio::select! {
-            heard = grants.next() => if heard.is_none() { return },
-            heard = roles.next() => if heard.is_none() { return },
+            changes = grants.next() => if changes.is_none() { return },
+            changes = roles.next() => if changes.is_none() { return },
         }
-        at = api.store.snapshot();
-        if caller_permissions(&at, caller).as_ref() != Some(&before) {
+        state = api.store.snapshot();
+        if caller_permissions(&state, caller).as_ref() != Some(&before) {
             return;
         }
     }

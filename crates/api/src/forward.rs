@@ -37,11 +37,11 @@ use crate::state::Api;
 /// Header that carries the authenticated caller between members.
 pub const CALLER: &str = "novacron-caller";
 /// How long an upload waits for its image to be assigned a node.
-const LOCATED_WITHIN: std::time::Duration = std::time::Duration::from_secs(10);
+const PLACEMENT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub async fn forward(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
-    let passed_on = matches!(request.extensions().get::<Peer>(), Some(Peer::Member));
-    let node = if passed_on { None } else { owning_node(&api, request.uri().path()).await };
+    let forwarded = matches!(request.extensions().get::<Peer>(), Some(Peer::Member));
+    let node = if forwarded { None } else { owning_node(&api, request.uri().path()).await };
     match node.filter(|node| !api.config.nodes.serves(node)) {
         None => next.run(request).await,
         Some(node) => proxy_request(&api, &node, request).await.unwrap_or_else(|error| {
@@ -57,7 +57,7 @@ async fn owning_node(api: &Api, path: &str) -> Option<String> {
     // The only character that clients may encode in a name is the colon after an organization.
     let path = path.strip_prefix("/v1/")?.replace("%3A", ":").replace("%3a", ":");
     let parts: Vec<&str> = path.split('/').collect();
-    let at = api.store.snapshot();
+    let state = api.store.snapshot();
     match parts.as_slice() {
         [
             "projects",
@@ -66,49 +66,49 @@ async fn owning_node(api: &Api, path: &str) -> Option<String> {
             name,
             "exec" | "files" | "export" | "metrics" | "figures" | "logs" | "serial" | "screen",
         ] => {
-            let vm: Object<Vm> = find(&at, project, name)?;
+            let vm: Object<Vm> = find(&state, project, name)?;
             Some(vm.status.placement?.node?.to_string())
         }
         ["projects", project, "volumes", name, "export"] => {
-            let volume: Object<Volume> = find(&at, project, name)?;
+            let volume: Object<Volume> = find(&state, project, name)?;
             Some(volume.status.location?.node.to_string())
         }
         ["projects", project, "images", name, "content"] => {
-            let located = located(&*api.store, project, name);
-            tokio::time::timeout(LOCATED_WITHIN, located).await.ok()??.into()
+            let node = wait_for_image_node(&*api.store, project, name);
+            tokio::time::timeout(PLACEMENT_TIMEOUT, node).await.ok()??.into()
         }
         // Any node can report that a node does not exist.
         ["nodes", name, "metrics" | "figures" | "logs"] => {
-            Some(object::get::<Node>(&at, None, name).ok()??.name().to_owned())
+            Some(object::get::<Node>(&state, None, name).ok()??.name().to_owned())
         }
         _ => None,
     }
 }
 
 /// The node that tracks the progress of work on an object.
-pub fn progress_node(at: &Snapshot, target: &ObjectRef) -> Option<Name> {
+pub fn progress_node(state: &Snapshot, target: &ObjectRef) -> Option<Name> {
     let kind = KindId::from_name(&target.kind)?.info();
-    let project = object::get::<Project>(at, None, target.project.as_ref()?.as_str()).ok()??;
+    let project = object::get::<Project>(state, None, target.project.as_ref()?.as_str()).ok()??;
     let prefix = key::prefix_of(kind.name, kind.scope, Some(project.meta.uid));
-    novacron_control::kind::progress_node(at, &(prefix + &target.name))
+    novacron_control::kind::progress_node(state, &(prefix + &target.name))
 }
 
-fn find<K: Kind>(at: &Snapshot, project: &str, name: &str) -> Option<Object<K>> {
-    let project = object::get::<Project>(at, None, project).ok()??.meta.uid;
-    object::get::<K>(at, Some(project), name).ok()?
+fn find<K: Kind>(state: &Snapshot, project: &str, name: &str) -> Option<Object<K>> {
+    let project = object::get::<Project>(state, None, project).ok()??.meta.uid;
+    object::get::<K>(state, Some(project), name).ok()?
 }
 
 /// Waits for an image's node, which the planner assigns right after creation.
-async fn located(store: &dyn Store, project: &str, name: &str) -> Option<String> {
+async fn wait_for_image_node(store: &dyn Store, project: &str, name: &str) -> Option<String> {
     loop {
-        let at = store.snapshot();
-        let image: Object<Image> = find(&at, project, name)?;
+        let state = store.snapshot();
+        let image: Object<Image> = find(&state, project, name)?;
         if let Some(location) = image.status.location {
             return Some(Name::to_string(&location.node));
         }
         let selection = novacron_store::Selection::Prefix("image/".to_owned());
         // Read the image again whatever the watch returns.
-        let _ = store.watch(selection, at.revision()).next().await?;
+        let _ = store.watch(selection, state.revision()).next().await?;
     }
 }
 
@@ -138,24 +138,25 @@ pub async fn exchange(
     if let Some(uri) = compat::portable_uri(request.uri()) {
         *request.uri_mut() = uri;
     }
-    let disowned = until_unauthorized(api.clone(), caller).boxed();
+    let unauthorized = until_unauthorized(api.clone(), caller).boxed();
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| failed(&error))?;
     // The connection ends with the request, which also reports its errors.
     tokio::spawn(connection.with_upgrades());
     let upgrade = request.headers().contains_key(header::UPGRADE);
-    let near = upgrade.then(|| hyper::upgrade::on(&mut request));
-    let mut answer = sender.send_request(request).await.map_err(|error| failed(&error))?;
-    if answer.status() == StatusCode::SWITCHING_PROTOCOLS
-        && let Some(near) = near
+    let client = upgrade.then(|| hyper::upgrade::on(&mut request));
+    let mut response = sender.send_request(request).await.map_err(|error| failed(&error))?;
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS
+        && let Some(client) = client
     {
-        let far = hyper::upgrade::on(&mut answer);
-        tokio::spawn(join(api.closing.clone(), disowned, near, far));
-        return Ok(answer.map(Body::new));
+        let upstream = hyper::upgrade::on(&mut response);
+        tokio::spawn(relay_upgraded(api.closing.clone(), unauthorized, client, upstream));
+        return Ok(response.map(Body::new));
     }
-    let until = |body| Body::from_stream(Body::new(body).into_data_stream().take_until(disowned));
-    Ok(answer.map(until))
+    let until =
+        |body| Body::from_stream(Body::new(body).into_data_stream().take_until(unauthorized));
+    Ok(response.map(until))
 }
 
 /// Returns when the caller is no longer authorized to receive the response.
@@ -170,23 +171,23 @@ async fn until_unauthorized(api: Arc<Api>, caller: Option<Caller>) {
 }
 
 /// Copies bytes in both directions until either side closes.
-async fn join(
+async fn relay_upgraded(
     closing: tokio_util::sync::CancellationToken,
-    disowned: BoxFuture<'static, ()>,
-    near: hyper::upgrade::OnUpgrade,
-    far: hyper::upgrade::OnUpgrade,
+    unauthorized: BoxFuture<'static, ()>,
+    client: hyper::upgrade::OnUpgrade,
+    upstream: hyper::upgrade::OnUpgrade,
 ) {
-    let carried = async {
-        let (near, far) = tokio::try_join!(near, far)?;
-        let (mut near, mut far) = (TokioIo::new(near), TokioIo::new(far));
+    let relay = async {
+        let (client, upstream) = tokio::try_join!(client, upstream)?;
+        let (mut client, mut upstream) = (TokioIo::new(client), TokioIo::new(upstream));
         tokio::select! {
             // Each side observes the close itself.
-            _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
-            () = disowned => {}
+            _ = tokio::io::copy_bidirectional(&mut client, &mut upstream) => {}
+            () = unauthorized => {}
         }
         Ok::<_, hyper::Error>(())
     };
-    if let Some(Err(error)) = closing.run_until_cancelled(carried).await {
+    if let Some(Err(error)) = closing.run_until_cancelled(relay).await {
         tracing::debug!(%error, "failed to open a stream to another node");
     }
 }

@@ -172,15 +172,16 @@ impl Request<'_> {
             novacron_model::Scope::Project => Some(self.home()?.name),
             novacron_model::Scope::Cluster => None,
         };
-        let family = key::object::<K>(self.scope::<K>(), &draft.name);
-        if self.at.get(&family).is_some() {
+        let object_key = key::object::<K>(self.scope::<K>(), &draft.name);
+        if self.at.get(&object_key).is_some() {
             let kind = key::display_kind(K::KIND);
             return Err(Error::conflict(format!("{kind} \"{}\" exists already", draft.name))
                 .at("meta.name"));
         }
         // Remove sections that were written after an earlier object of this name was deleted.
-        txn.deletes
-            .extend(self.at.object_records(&family).into_iter().map(|left| left.key.clone()));
+        txn.deletes.extend(
+            self.at.object_records(&object_key).into_iter().map(|record| record.key.clone()),
+        );
         if let (Some(_), Some(owner)) = (&project, self.project) {
             require_unchanged(txn, None, owner);
         }
@@ -201,24 +202,26 @@ impl Request<'_> {
     }
 
     /// Returns the secret to store: the client's new value, encrypted, or the existing one in
-    /// `kept`.
+    /// `existing`.
     pub(crate) fn secret(
         &self,
         field: &str,
         new: Option<Secret>,
-        kept: Option<Secret>,
+        existing: Option<Secret>,
     ) -> Result<Option<Secret>> {
-        let what = field.rsplit('.').next().unwrap_or(field);
+        let secret_name = field.rsplit('.').next().unwrap_or(field);
         let message = match new {
             None | Some(Secret::Set { set: false }) => return Ok(None),
-            Some(Secret::Set { .. }) if kept.is_some() => return Ok(kept),
-            Some(Secret::Set { .. }) => format!("there is no existing {what} to keep"),
+            Some(Secret::Set { .. }) if existing.is_some() => return Ok(existing),
+            Some(Secret::Set { .. }) => format!("there is no existing {secret_name} to keep"),
             Some(Secret::Plain(plain)) if plain.is_empty() || plain.len() > SECRET_BYTES_MAX => {
-                format!("the {what} must be 1 to {SECRET_BYTES_MAX} bytes long")
+                format!("the {secret_name} must be 1 to {SECRET_BYTES_MAX} bytes long")
             }
             Some(plain @ Secret::Plain(_)) => return (self.seal)(&plain).map(Some),
-            sealed if sealed == kept => return Ok(kept),
-            Some(Secret::Sealed { .. }) => format!("give the {what} in plain text, or omit it"),
+            sealed if sealed == existing => return Ok(existing),
+            Some(Secret::Sealed { .. }) => {
+                format!("give the {secret_name} in plain text, or omit it")
+            }
         };
         Err(Error::invalid(field, message))
     }
@@ -227,10 +230,10 @@ impl Request<'_> {
         &self,
         txn: &mut Txn,
         kind: &str,
-        about: &ObjectRef,
+        subject: &ObjectRef,
         text: String,
     ) -> Result<()> {
-        let object = Some(about.clone());
+        let object = Some(subject.clone());
         let level = Level::Info;
         events::note(txn, self.now, EventDraft { actor: self.actor, level, kind, object, text })
     }
@@ -245,12 +248,12 @@ impl Request<'_> {
         let mut index = object::label_rows(&object.meta);
         index.extend(with_project_row::<K>(self.scope::<K>(), rows));
         object::create(txn, self.scope::<K>(), object, index)?;
-        let about = object.reference();
+        let subject = object.reference();
         self.note(
             txn,
             &format!("{}.created", K::KIND),
-            &about,
-            format!("{} was created", display_ref(&about)),
+            &subject,
+            format!("{} was created", display_ref(&subject)),
         )
     }
 
@@ -269,12 +272,12 @@ impl Request<'_> {
             return Ok(());
         }
         rewrite(txn, self.at, self.scope::<K>(), old, new, rows)?;
-        let about = old.reference();
+        let subject = old.reference();
         self.note(
             txn,
             &format!("{}.updated", K::KIND),
-            &about,
-            format!("{} was changed", display_ref(&about)),
+            &subject,
+            format!("{} was changed", display_ref(&subject)),
         )
     }
 
@@ -282,12 +285,12 @@ impl Request<'_> {
     pub(crate) fn remove<K: Kind>(&self, txn: &mut Txn, old: &Object<K>) -> Result<()> {
         txn.frees = true;
         object::remove(txn, self.at, self.scope::<K>(), old);
-        let about = old.reference();
+        let subject = old.reference();
         self.note(
             txn,
             &format!("{}.deleted", K::KIND),
-            &about,
-            format!("{} was deleted", display_ref(&about)),
+            &subject,
+            format!("{} was deleted", display_ref(&subject)),
         )
     }
 }
@@ -304,12 +307,12 @@ pub(crate) fn rewrite<K: Kind>(
 ) -> Result<()> {
     let mut index = object::label_rows(&new.meta);
     let label = key::label_index("");
-    let kept = || {
+    let existing = || {
         let record = at.get(&key::object::<K>(scope, old.name()));
         let rows = record.map(|record| record.index.to_vec()).unwrap_or_default();
         rows.into_iter().filter(|(name, _)| !name.starts_with(&label)).collect()
     };
-    index.extend(rows.map_or_else(kept, |rows| with_project_row::<K>(scope, rows)));
+    index.extend(rows.map_or_else(existing, |rows| with_project_row::<K>(scope, rows)));
     object::update(txn, at, scope, old, new, index)
 }
 
@@ -342,8 +345,8 @@ pub(crate) fn require_unchanged_record(txn: &mut Txn, at: &Snapshot, key: &str) 
 }
 
 /// The index row that blocks the deletion of an object's project.
-pub(crate) fn kept_by_project(home: &ProjectRef) -> Row {
-    row(index::PROJECT, &home.uid)
+pub(crate) fn kept_by_project(project: &ProjectRef) -> Row {
+    row(index::PROJECT, &project.uid)
 }
 
 /// Rejects changes to an object that is being deleted.
@@ -358,15 +361,15 @@ pub(crate) fn check_alive<K: Kind>(object: &Object<K>) -> Result<()> {
 }
 
 fn check_identity<K: Kind>(old: &Object<K>, new: &Object<K>) -> Result<()> {
-    let (was, is) = (&old.meta, &new.meta);
+    let (before, after) = (&old.meta, &new.meta);
     let fields = [
-        ("meta.name", was.name == is.name),
-        ("meta.project", was.project == is.project),
-        ("meta.uid", was.uid == is.uid),
-        ("meta.owner", was.owner == is.owner),
-        ("meta.created", was.created == is.created),
-        ("meta.deleting", was.deleting == is.deleting),
-        ("meta.generation", was.generation == is.generation),
+        ("meta.name", before.name == after.name),
+        ("meta.project", before.project == after.project),
+        ("meta.uid", before.uid == after.uid),
+        ("meta.owner", before.owner == after.owner),
+        ("meta.created", before.created == after.created),
+        ("meta.deleting", before.deleting == after.deleting),
+        ("meta.generation", before.generation == after.generation),
     ];
     match fields.iter().find(|(_, same)| !same) {
         Some((field, _)) => Err(immutable_field(field)),
@@ -395,15 +398,15 @@ pub(crate) fn check_notes(meta: &Meta) -> Result<()> {
 }
 
 /// Formats the objects that block a request: `VM "a", volume "b" and 3 more`.
-pub(crate) fn named(families: &[Key]) -> String {
+pub(crate) fn named(keys: &[Key]) -> String {
     const SHOWN: usize = 5;
-    let name = |family: &Key| {
-        let mut parts = family.as_str().splitn(3, '/');
+    let name = |object_key: &Key| {
+        let mut parts = object_key.as_str().splitn(3, '/');
         let kind = key::display_kind(parts.next().unwrap_or_default());
         format!("{kind} \"{}\"", parts.nth(1).unwrap_or_default())
     };
-    let list: Vec<_> = families.iter().take(SHOWN).map(name).collect();
-    match families.len().saturating_sub(SHOWN) {
+    let list: Vec<_> = keys.iter().take(SHOWN).map(name).collect();
+    match keys.len().saturating_sub(SHOWN) {
         0 => list.join(", "),
         more => format!("{} and {more} more", list.join(", ")),
     }
@@ -427,14 +430,14 @@ pub fn commit_error(error: &CommitError) -> Error {
             Code::TooLarge,
             format!("the request would write a record of {bytes} bytes; the limit is {max}"),
         ),
-        CommitError::Refused(why) => Error::new(Code::Denied, why.clone())
+        CommitError::Refused(reason) => Error::new(Code::Denied, reason.clone())
             .hint("to make this request from this node, set NOVACRON_TOKEN to a user's token"),
         CommitError::NoLeader => Error::unavailable(
             "the cluster has no leader and cannot accept changes; nothing was changed",
         )
         .hint("a quorum of voters must be running and connected; see `novacron cluster status`"),
-        CommitError::Unknown(why) => Error::unavailable(format!(
-            "it is not known whether the request was carried out: {why}"
+        CommitError::Unknown(reason) => Error::unavailable(format!(
+            "it is not known whether the request was carried out: {reason}"
         ))
         .hint("check whether the change was applied before you retry"),
     }

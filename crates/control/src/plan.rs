@@ -17,8 +17,8 @@ impl Plan {
         Self { txn: Some(txn).filter(|txn| !txn.is_empty()), wake: None }
     }
 
-    pub(crate) fn wake(at: Time) -> Self {
-        Self { txn: None, wake: Some(at) }
+    pub(crate) fn wake(time: Time) -> Self {
+        Self { txn: None, wake: Some(time) }
     }
 
     /// Nothing to do and nothing to wait for.
@@ -27,9 +27,9 @@ impl Plan {
     }
 
     /// Logs a planner's error and returns an idle plan instead.
-    pub(crate) fn or_idle(family: &str, plan: Result<Self>) -> Self {
+    pub(crate) fn or_idle(object_key: &str, plan: Result<Self>) -> Self {
         plan.unwrap_or_else(|error| {
-            tracing::warn!(%error, family, "planning failed");
+            tracing::warn!(%error, object_key, "planning failed");
             Self::default()
         })
     }

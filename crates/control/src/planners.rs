@@ -12,20 +12,20 @@ use crate::kind::{hooks_of_key, storage};
 use crate::plan::Plan;
 use crate::tenancy::quota;
 
-const AUDIT_EVERY: Seconds = Seconds(3600);
+const AUDIT_INTERVAL: Seconds = Seconds(3600);
 /// Retry delay for a plan that exceeds a quota.
-const PUT_OFF: Seconds = Seconds(60);
+const QUOTA_RETRY_DELAY: Seconds = Seconds(60);
 
 /// The keys of all objects, for the first round after startup.
-pub fn object_keys(at: &Snapshot) -> Vec<Key> {
-    let mut families: Vec<Key> = Vec::new();
-    for record in at.scan("", "") {
-        let family = record.key.object_key();
-        if families.last().is_none_or(|last| last.as_str() != family) {
-            families.push(Key::new(family));
+pub fn object_keys(state: &Snapshot) -> Vec<Key> {
+    let mut keys: Vec<Key> = Vec::new();
+    for record in state.scan("", "") {
+        let object_key = record.key.object_key();
+        if keys.last().is_none_or(|last| last.as_str() != object_key) {
+            keys.push(Key::new(object_key));
         }
     }
-    families
+    keys
 }
 
 /// Reconciles many objects against one snapshot. Each placement accounts for the earlier ones in
@@ -33,78 +33,87 @@ pub fn object_keys(at: &Snapshot) -> Vec<Key> {
 /// saves work and never changes a plan.
 #[derive(Debug, Default)]
 pub struct Planners {
-    fleet: NodeCache,
+    node_cache: NodeCache,
 }
 
 impl Planners {
     /// Returns a plan for each object. If one is rejected, reconcile all of them again: the other
     /// plans, even idle ones, may have depended on it.
-    pub fn round(&mut self, at: &Snapshot, families: &[Key], now: Time) -> Vec<Plan> {
-        self.fleet.start_round();
-        families.iter().map(|family| plan(at, family, now, &mut self.fleet)).collect()
+    pub fn round(&mut self, state: &Snapshot, keys: &[Key], now: Time) -> Vec<Plan> {
+        self.node_cache.turn();
+        keys.iter().map(|object_key| plan(state, object_key, now, &mut self.node_cache)).collect()
     }
 }
 
 /// Reconciles one object once. Repeatedly committing the plan and reconciling again converges to a
 /// plan without a transaction.
-pub fn plan_all(at: &Snapshot, family: &Key, now: Time) -> Plan {
-    plan(at, family, now, &mut NodeCache::default())
+pub fn plan_all(state: &Snapshot, object_key: &Key, now: Time) -> Plan {
+    plan(state, object_key, now, &mut NodeCache::default())
 }
 
-fn plan(at: &Snapshot, family: &Key, now: Time, fleet: &mut NodeCache) -> Plan {
-    let name = family.as_str();
-    if at.get(name).is_none() {
-        return orphans(at, family);
+fn plan(state: &Snapshot, object_key: &Key, now: Time, node_cache: &mut NodeCache) -> Plan {
+    let name = object_key.as_str();
+    if state.get(name).is_none() {
+        return delete_orphaned_sections(state, object_key);
     }
     let planner = hooks_of_key(name).and_then(|hooks| hooks.planner);
-    let plan = planner.map_or_else(|| Ok(Plan::default()), |plan| plan(at, name, now, fleet));
-    counted(at, name, Plan::or_idle(name, plan), now)
+    let plan =
+        planner.map_or_else(|| Ok(Plan::default()), |plan| plan(state, name, now, node_cache));
+    charge_quotas(state, name, Plan::or_idle(name, plan), now)
 }
 
 /// Charges a plan's changes to quotas. A plan that exceeds a quota is postponed.
-fn counted(at: &Snapshot, family: &str, mut plan: Plan, now: Time) -> Plan {
+fn charge_quotas(state: &Snapshot, object_key: &str, mut plan: Plan, now: Time) -> Plan {
     let Some(txn) = &mut plan.txn else { return plan };
-    match quota::charge(at, txn, now) {
+    match quota::charge(state, txn, now) {
         Ok(()) => plan,
         Err(error) => {
-            tracing::warn!(%error, family, "plan postponed");
-            Plan::wake(now.plus(PUT_OFF))
+            tracing::warn!(%error, object_key, "plan postponed");
+            Plan::wake(now.plus(QUOTA_RETRY_DELAY))
         }
     }
 }
 
 /// The other objects to reconcile when this object has changed or been deleted.
-pub fn related(at: &Snapshot, family: &Key) -> Vec<Key> {
-    let name = family.as_str();
-    let mut related = at.indexed(index::WAITS_ON, name, "");
-    related.extend(storage::dependents_of_copies(at, &related));
+pub fn related(state: &Snapshot, object_key: &Key) -> Vec<Key> {
+    let name = object_key.as_str();
+    let mut related = state.indexed(index::WAITS_ON, name, "");
+    related.extend(storage::dependents_of_copies(state, &related));
     if let Some(find_related) = hooks_of_key(name).and_then(|hooks| hooks.related) {
-        related.extend(find_related(at, name));
+        related.extend(find_related(state, name));
     }
     related
 }
 
 /// Compares every node's counters with its VMs' allocations and reports differences as events. Also
 /// corrects the quota counters. Run it at startup and at the plan's `wake` time.
-pub fn audit(at: &Snapshot, now: Time) -> Plan {
+pub fn audit(state: &Snapshot, now: Time) -> Plan {
     let mut txn = Txn::new();
-    let noted: Result<()> = object::list::<Node>(at, None).iter().try_for_each(|node| {
-        capacity::recount(at, node.name()).into_iter().try_for_each(|(name, counted, held)| {
-            let text = format!("counter {name} is {counted}, but VM allocations total {held}");
-            let (level, kind, object) = (Level::Error, "node.miscounted", Some(node.reference()));
-            events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })
-        })
+    let reported: Result<()> = object::list::<Node>(state, None).iter().try_for_each(|node| {
+        capacity::recount(state, node.name()).into_iter().try_for_each(
+            |(name, counted, allocated)| {
+                let text =
+                    format!("counter {name} is {counted}, but VM allocations total {allocated}");
+                let (level, kind, object) =
+                    (Level::Error, "node.miscounted", Some(node.reference()));
+                events::note(
+                    &mut txn,
+                    now,
+                    EventDraft { actor: CONTROL, level, kind, object, text },
+                )
+            },
+        )
     });
-    let counted = noted.and_then(|()| quota::recount(at, &mut txn, now));
+    let counted = reported.and_then(|()| quota::recount(state, &mut txn, now));
     let plan = Plan::or_idle("", counted.map(|()| Plan::commit(txn)));
-    Plan { wake: Some(now.plus(AUDIT_EVERY)), ..plan }
+    Plan { wake: Some(now.plus(AUDIT_INTERVAL)), ..plan }
 }
 
 /// Deletes sections that were written after their object was deleted.
-fn orphans(at: &Snapshot, family: &Key) -> Plan {
-    let left = at.object_records(family.as_str());
+fn delete_orphaned_sections(state: &Snapshot, object_key: &Key) -> Plan {
+    let records = state.object_records(object_key.as_str());
     let mut txn = Txn { frees: true, ..Txn::new() };
-    txn.deletes.extend(left.into_iter().map(|record| record.key.clone()));
-    txn.preconditions.push(Precondition::Absent(family.clone()));
+    txn.deletes.extend(records.into_iter().map(|record| record.key.clone()));
+    txn.preconditions.push(Precondition::Absent(object_key.clone()));
     Plan::commit(txn)
 }

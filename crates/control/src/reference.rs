@@ -10,39 +10,39 @@ use uuid::Uuid;
 use crate::admission::{ProjectRef, Request, require_unchanged};
 use crate::storage::pending_image;
 
-pub(crate) fn pool(at: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Result<()> {
-    find::<Pool>(at, txn, None, name.as_str(), field).map(drop)
+pub(crate) fn pool(state: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Result<()> {
+    find::<Pool>(state, txn, None, name.as_str(), field).map(drop)
 }
 
 pub(crate) fn network(
-    at: &Snapshot,
+    state: &Snapshot,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     name: &Name,
     field: &str,
 ) -> Result<Object<Network>> {
-    find(at, txn, Some(home.uid), name.as_str(), field)
+    find(state, txn, Some(project.uid), name.as_str(), field)
 }
 
 pub(crate) fn group(
-    at: &Snapshot,
+    state: &Snapshot,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     name: &Name,
     field: &str,
 ) -> Result<Object<Group>> {
-    find(at, txn, Some(home.uid), name.as_str(), field)
+    find(state, txn, Some(project.uid), name.as_str(), field)
 }
 
 /// An image that can be used now.
 pub(crate) fn image(
-    at: &Snapshot,
+    state: &Snapshot,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     name: &Name,
     field: &str,
 ) -> Result<Object<Image>> {
-    let image: Object<Image> = find(at, txn, Some(home.uid), name.as_str(), field)?;
+    let image: Object<Image> = find(state, txn, Some(project.uid), name.as_str(), field)?;
     check_ready(&image, field)?;
     Ok(image)
 }
@@ -51,16 +51,16 @@ pub(crate) fn image(
 pub(crate) fn image_to_come(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     name: &ImageName,
     field: &str,
 ) -> Result<Object<Image>> {
-    if let Some(brought) = request.published.imported(name.as_str()) {
-        return Ok(brought.clone());
+    if let Some(imported) = request.published.brought(name.as_str()) {
+        return Ok(imported.clone());
     }
-    let image: Object<Image> = find(request.at, txn, Some(home.uid), name.as_str(), field)?;
-    let published = matches!(image.spec.source, ImageSource::Catalogue(_));
-    if !(published && pending_image::is_awaited(&image)) {
+    let image: Object<Image> = find(request.at, txn, Some(project.uid), name.as_str(), field)?;
+    let from_catalogue = matches!(image.spec.source, ImageSource::Catalogue(_));
+    if !(from_catalogue && pending_image::is_awaited(&image)) {
         check_ready(&image, field)?;
     }
     Ok(image)
@@ -78,13 +78,13 @@ fn check_ready(image: &Object<Image>, field: &str) -> Result<()> {
 
 /// Resolves a reference to an object of any kind.
 pub(crate) fn find<K: Kind>(
-    at: &Snapshot,
+    state: &Snapshot,
     txn: &mut Txn,
     scope: Option<Uuid>,
     name: &str,
     field: &str,
 ) -> Result<Object<K>> {
-    let Some(found) = object::get::<K>(at, scope, name)? else {
+    let Some(found) = object::get::<K>(state, scope, name)? else {
         let kind = key::display_kind(K::KIND);
         return Err(Error::invalid(field, format!("{kind} \"{name}\" does not exist"))
             .hint(format!("see `novacron {} list`", K::KIND)));

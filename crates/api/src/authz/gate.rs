@@ -22,18 +22,18 @@ pub async fn gate(
 ) -> Response {
     let extensions = request.extensions();
     // A request forwarded by another member was already authorized there.
-    let asked = matches!(extensions.get::<Peer>(), Some(Peer::Member));
+    let forwarded = matches!(extensions.get::<Peer>(), Some(Peer::Member));
     // Requests without a route only reach the console's static files.
-    let route = extensions.get::<MatchedPath>().filter(|_| !asked);
+    let route = extensions.get::<MatchedPath>().filter(|_| !forwarded);
     if let (Some(caller), Some(route)) = (extensions.get::<Caller>(), route) {
-        let need = requirements::of_route(request.method(), route.as_str());
+        let requirement = requirements::of_route(request.method(), route.as_str());
         let param = |wanted| {
-            let mut named = params.iter().flat_map(RawPathParams::iter);
-            named.find(|(name, _)| *name == wanted).map(|(_, value)| value)
+            let mut pairs = params.iter().flat_map(RawPathParams::iter);
+            pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value)
         };
         let project = param("project");
-        if let Err(refusal) = super::authorize(&api, caller, need, project) {
-            return refusal.into_response();
+        if let Err(error) = super::authorize(&api, caller, requirement, project) {
+            return error.into_response();
         }
         if let Some(action) = audit::action_of(request.method(), route.as_str()) {
             audit::record_access(

@@ -31,35 +31,35 @@ type ExtraCheck = (&'static str, &'static str, RequirementScope, &'static str);
 
 #[derive(Clone, Copy)]
 enum RequirementScope {
-    Anywhere,
-    Here,
+    Authenticated,
+    InProject,
     System,
 }
 
-use RequirementScope::{Anywhere, Here, System};
+use RequirementScope::{Authenticated, InProject, System};
 
 #[rustfmt::skip]
-const FURTHER: &[ExtraCheck] = &[
-    ("POST /v1/projects/{project}/vms/{name}/exec", "execVm", Here, "vm:exec"),
-    ("GET /v1/projects/{project}/vms/{name}/files", "-", Here, "vm:files"),
-    ("PUT /v1/projects/{project}/vms/{name}/files", "-", Here, "vm:files"),
-    ("GET /v1/projects/{project}/vms/{name}/logs", "-", Here, "vm:read"),
-    ("GET /v1/projects/{project}/vms/{name}/metrics", "vmMetrics", Here, "vm:read"),
-    ("GET /v1/projects/{project}/vms/{name}/figures", "vmFigures", Here, "vm:read"),
-    ("GET /v1/projects/{project}/vm-metrics", "vmsMetrics", Here, "vm:read"),
-    ("GET /v1/projects/{project}/figures", "vmsFigures", Here, "vm:read"),
-    ("POST /v1/projects/{project}/vms/{name}/tickets", "createTicket", Here, "vm:console"),
-    ("GET /v1/projects/{project}/vms/{name}/serial", "-", Here, "vm:console"),
-    ("GET /v1/projects/{project}/vms/{name}/screen", "-", Here, "vm:console"),
-    ("GET /v1/projects/{project}/vms/{name}/export", "-", Here, "vm:export"),
-    ("GET /v1/projects/{project}/volumes/{name}/export", "-", Here, "volume:export"),
-    ("GET /v1/projects/{project}/images/{name}/content", "-", Here, "image:read"),
-    ("PUT /v1/projects/{project}/images/{name}/content", "-", Here, "image:create"),
-    ("GET /v1/projects/{project}/events", "events", Here, "event:read"),
+const EXTRA_CHECKS: &[ExtraCheck] = &[
+    ("POST /v1/projects/{project}/vms/{name}/exec", "execVm", InProject, "vm:exec"),
+    ("GET /v1/projects/{project}/vms/{name}/files", "-", InProject, "vm:files"),
+    ("PUT /v1/projects/{project}/vms/{name}/files", "-", InProject, "vm:files"),
+    ("GET /v1/projects/{project}/vms/{name}/logs", "-", InProject, "vm:read"),
+    ("GET /v1/projects/{project}/vms/{name}/metrics", "vmMetrics", InProject, "vm:read"),
+    ("GET /v1/projects/{project}/vms/{name}/figures", "vmFigures", InProject, "vm:read"),
+    ("GET /v1/projects/{project}/vm-metrics", "vmsMetrics", InProject, "vm:read"),
+    ("GET /v1/projects/{project}/figures", "vmsFigures", InProject, "vm:read"),
+    ("POST /v1/projects/{project}/vms/{name}/tickets", "createTicket", InProject, "vm:console"),
+    ("GET /v1/projects/{project}/vms/{name}/serial", "-", InProject, "vm:console"),
+    ("GET /v1/projects/{project}/vms/{name}/screen", "-", InProject, "vm:console"),
+    ("GET /v1/projects/{project}/vms/{name}/export", "-", InProject, "vm:export"),
+    ("GET /v1/projects/{project}/volumes/{name}/export", "-", InProject, "volume:export"),
+    ("GET /v1/projects/{project}/images/{name}/content", "-", InProject, "image:read"),
+    ("PUT /v1/projects/{project}/images/{name}/content", "-", InProject, "image:create"),
+    ("GET /v1/projects/{project}/events", "events", InProject, "event:read"),
     ("GET /v1/events", "-", System, "event:read"),
-    ("GET /v1/projects/{project}/usage", "usage", Here, "history:read"),
+    ("GET /v1/projects/{project}/usage", "usage", InProject, "history:read"),
     ("GET /v1/usage", "-", System, "history:read"),
-    ("-", "progress", Here, "task:read"),
+    ("-", "progress", InProject, "task:read"),
     // The response reveals nodes and their free capacity.
     ("GET /v1/projects/{project}/vms/{name}/explain", "explainVm", System, "node:read"),
     ("GET /v1/node-metrics", "nodesMetrics", System, "node:read"),
@@ -77,29 +77,29 @@ const FURTHER: &[ExtraCheck] = &[
     ("POST /v1/cluster/key/rotate", "rotateDataKey", System, "system:rotate-key"),
     ("GET /v1/system/backup", "-", System, "system:backup"),
     ("GET /metrics", "-", System, "system:metrics"),
-    ("GET /v1/watch", "-", Anywhere, ""),
-    ("GET /v1/system", "system", Anywhere, ""),
-    ("GET /v1/catalogue", "catalogue", Anywhere, ""),
-    ("GET /v1/session", "session", Anywhere, ""),
-    ("POST /v1/session", "-", Anywhere, ""),
-    ("DELETE /v1/session", "-", Anywhere, ""),
-    ("POST /v1/session/refresh", "-", Anywhere, ""),
-    ("GET /v1/session/providers", "-", Anywhere, ""),
-    ("POST /v1/session/attempts", "-", Anywhere, ""),
-    ("POST /v1/session/password", "changePassword", Anywhere, ""),
-    ("GET /v1/session/second-factor", "secondFactorOffer", Anywhere, ""),
-    ("PUT /v1/session/second-factor", "chooseSecondFactor", Anywhere, ""),
-    ("POST /v1/sign-in-links", "createSignInLink", Anywhere, ""),
-    ("GET /v1/openapi.json", "-", Anywhere, ""),
-    ("GET /healthz", "-", Anywhere, ""),
-    ("GET /readyz", "-", Anywhere, ""),
-    ("GET /ca.pem", "-", Anywhere, ""),
-    ("GET /graphql", "-", Anywhere, ""),
-    ("POST /graphql", "-", Anywhere, ""),
+    ("GET /v1/watch", "-", Authenticated, ""),
+    ("GET /v1/system", "system", Authenticated, ""),
+    ("GET /v1/catalogue", "catalogue", Authenticated, ""),
+    ("GET /v1/session", "session", Authenticated, ""),
+    ("POST /v1/session", "-", Authenticated, ""),
+    ("DELETE /v1/session", "-", Authenticated, ""),
+    ("POST /v1/session/refresh", "-", Authenticated, ""),
+    ("GET /v1/session/providers", "-", Authenticated, ""),
+    ("POST /v1/session/attempts", "-", Authenticated, ""),
+    ("POST /v1/session/password", "changePassword", Authenticated, ""),
+    ("GET /v1/session/second-factor", "secondFactorOffer", Authenticated, ""),
+    ("PUT /v1/session/second-factor", "chooseSecondFactor", Authenticated, ""),
+    ("POST /v1/sign-in-links", "createSignInLink", Authenticated, ""),
+    ("GET /v1/openapi.json", "-", Authenticated, ""),
+    ("GET /healthz", "-", Authenticated, ""),
+    ("GET /readyz", "-", Authenticated, ""),
+    ("GET /ca.pem", "-", Authenticated, ""),
+    ("GET /graphql", "-", Authenticated, ""),
+    ("POST /graphql", "-", Authenticated, ""),
 ];
 
 /// Catch-all routes, which return 404 to every caller.
-const NOWHERE: [&str; 2] = ["/v1", "/v1/{*rest}"];
+const CATCH_ALL_ROUTES: [&str; 2] = ["/v1", "/v1/{*rest}"];
 
 struct Requirements {
     /// By method and path.
@@ -111,7 +111,7 @@ pub fn of_route(method: &Method, route: &str) -> Option<Requirement> {
     // HEAD needs the same permission as GET.
     let method = if method == Method::HEAD { &Method::GET } else { method };
     let known = all().routes.get(&format!("{method} {route}")).copied();
-    known.or_else(|| NOWHERE.contains(&route).then_some(Requirement::Nothing))
+    known.or_else(|| CATCH_ALL_ROUTES.contains(&route).then_some(Requirement::Nothing))
 }
 
 /// The requirement of a root field of a query, mutation or subscription.
@@ -120,24 +120,24 @@ pub fn of_field(field: &str) -> Option<Requirement> {
 }
 
 fn all() -> &'static Requirements {
-    static NEEDS: OnceLock<Requirements> = OnceLock::new();
-    NEEDS.get_or_init(|| {
-        let mut needs = Requirements { routes: HashMap::new(), fields: HashMap::new() };
+    static REQUIREMENTS: OnceLock<Requirements> = OnceLock::new();
+    REQUIREMENTS.get_or_init(|| {
+        let mut requirements = Requirements { routes: HashMap::new(), fields: HashMap::new() };
         for row in route_table::rows() {
-            needs.add_kind(&row);
+            requirements.add_kind(&row);
         }
         for stream in Stream::ALL {
-            needs.add_history(stream.name());
+            requirements.add_history(stream.name());
         }
-        for (route, field, place, permission) in FURTHER {
-            let need = match place {
-                Anywhere => Some(Requirement::Nothing),
-                Here => find(permission).map(Requirement::In),
+        for (route, field, scope, permission) in EXTRA_CHECKS {
+            let requirement = match scope {
+                Authenticated => Some(Requirement::Nothing),
+                InProject => find(permission).map(Requirement::In),
                 System => find(permission).map(Requirement::System),
             };
-            needs.add(route, field, need);
+            requirements.add(route, field, requirement);
         }
-        needs
+        requirements
     })
 }
 
@@ -147,20 +147,20 @@ fn find(text: &str) -> Option<Permission> {
 }
 
 impl Requirements {
-    fn add(&mut self, route: &str, field: &str, need: Option<Requirement>) {
+    fn add(&mut self, route: &str, field: &str, requirement: Option<Requirement>) {
         // An operation with an unknown permission stays limited to unrestricted callers.
-        let Some(need) = need else { return };
-        self.routes.insert(route.to_owned(), need);
-        self.fields.insert(field.to_owned(), need);
+        let Some(requirement) = requirement else { return };
+        self.routes.insert(route.to_owned(), requirement);
+        self.fields.insert(field.to_owned(), requirement);
     }
 
     fn add_history(&mut self, stream: &str) {
         let (reads, all) = (find("history:read"), format!("GET /v1/history/{stream}"));
-        let (here, system) = (reads.map(Requirement::In), reads.map(Requirement::System));
+        let (in_project, system) = (reads.map(Requirement::In), reads.map(Requirement::System));
         self.add(
             &format!("GET /v1/projects/{{project}}/history/{stream}"),
             &format!("{stream}History"),
-            here,
+            in_project,
         );
         self.add(&all, "-", system);
         self.add(&format!("{all}/verification"), &format!("{stream}Verification"), system);

@@ -43,18 +43,18 @@ impl WorkerPolicy {
 }
 
 impl ViewPolicy for WorkerPolicy {
-    fn rebuild(&self, at: &Snapshot) {
-        *self.lock() = Arc::new(GlobalObjects::of(at));
+    fn begin(&self, state: &Snapshot) {
+        *self.lock() = Arc::new(GlobalObjects::of(state));
     }
 
-    fn apply_changes(&self, at: &Snapshot, changes: &[Change]) -> bool {
+    fn hear(&self, state: &Snapshot, changes: &[Change]) -> bool {
         let before = self.global_objects();
         if !changes.iter().any(|change| before.may_change(change)) {
             return false;
         }
-        let now = GlobalObjects::of(at);
-        let differs = now != *before;
-        *self.lock() = Arc::new(now);
+        let after = GlobalObjects::of(state);
+        let differs = after != *before;
+        *self.lock() = Arc::new(after);
         differs
     }
 
@@ -62,8 +62,8 @@ impl ViewPolicy for WorkerPolicy {
         Box::new(node_view::NodeViewBuilder::new(self.clone(), node, guests))
     }
 
-    fn check(&self, at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
-        writes::check(at, node, txn)
+    fn check(&self, state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
+        writes::check(state, node, txn)
     }
 }
 

@@ -68,12 +68,12 @@ fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
 }
 
 /// Pending VMs that share a group with this VM, which may have blocked their placement.
-fn waiting_peers(at: &Snapshot, vm: &str) -> Vec<Key> {
-    let rows = at.get(vm).into_iter().flat_map(|record| record.index.iter());
+fn waiting_peers(state: &Snapshot, vm: &str) -> Vec<Key> {
+    let rows = state.get(vm).into_iter().flat_map(|record| record.index.iter());
     let groups = rows.filter(|(name, _)| name == index::GROUP);
-    let peers = groups.flat_map(|(_, group)| at.indexed(index::GROUP, group, ""));
+    let peers = groups.flat_map(|(_, group)| state.indexed(index::GROUP, group, ""));
     let waits = |peer: &Key| {
-        let placement = at.get(&key::section(peer.as_str(), vm::PLACEMENT));
+        let placement = state.get(&key::section(peer.as_str(), vm::PLACEMENT));
         placement.is_some_and(|record| record.index.iter().any(|(name, _)| name == index::PENDING))
     };
     peers.filter(waits).collect()

@@ -151,11 +151,11 @@ pub(crate) fn dependents_of_copies(state: &Snapshot, waiting: &[Key]) -> Vec<Key
 }
 
 /// The VM that waits for a volume which has no node.
-fn waiting_vm(at: &Snapshot, family: &str) -> Option<Key> {
-    let volume = object::by_key::<Volume>(at, family).ok()??;
+fn waiting_vm(state: &Snapshot, object_key: &str) -> Option<Key> {
+    let volume = object::by_key::<Volume>(state, object_key).ok()??;
     let attachment = volume.status.attachment.as_ref().filter(|_| volume.status.location.is_none());
-    let home = ProjectRef::of(at, &volume).ok()?;
-    Some(Key::from(key::object::<Vm>(Some(home.uid), attachment?.vm.as_str())))
+    let project = ProjectRef::of(state, &volume).ok()?;
+    Some(Key::from(key::object::<Vm>(Some(project.uid), attachment?.vm.as_str())))
 }
 
 fn volume_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
@@ -170,12 +170,12 @@ fn volume_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
 
 /// Adds the pool's founder and its node. While that node exists, no other may write the pool's
 /// marker.
-fn add_founder(at: &Snapshot, sight: &mut NodeView, pool: &str) {
+fn add_founder(state: &Snapshot, view: &mut NodeView, pool: &str) {
     let section = key::section(pool, "founder");
-    sight.add_record(at, &section);
-    let founder = at.get(&section).map(|record| serde_json::from_str(record.value.get()));
-    if let Some(Ok(pool::PoolInitializer { node, .. })) = founder {
-        sight.add_record(at, &key::object::<Node>(None, node.as_str()));
+    view.add_record(state, &section);
+    let founder = state.get(&section).map(|record| serde_json::from_str(record.value.get()));
+    if let Some(Ok(pool::Founder { node, .. })) = founder {
+        view.add_record(state, &key::object::<Node>(None, node.as_str()));
     }
 }
 

@@ -22,7 +22,7 @@ use novacron_model::task::Action;
 use novacron_model::{
     Code, Error, Image, Kind, KindId, Object, Result, Snapshot, Task, Time, Vm, Volume,
 };
-use novacron_store::{Snapshot as At, object};
+use novacron_store::{Snapshot as StoreSnapshot, object};
 
 use crate::admission::ProjectRef;
 use crate::events::display_ref;
@@ -41,55 +41,71 @@ pub(crate) enum Verdict {
 }
 
 pub(super) fn evaluate(
-    at: &At,
-    home: &ProjectRef,
+    state: &StoreSnapshot,
+    project: &ProjectRef,
     task: &Object<Task>,
     now: Time,
 ) -> Result<Verdict> {
     let kind = &task.spec.target.kind;
     match KindId::from_name(kind).and_then(|kind| hooks(kind).tasks.as_ref()) {
-        Some(tasks) => (tasks.goal)(at, home, task, now),
+        Some(tasks) => (tasks.goal)(state, project, task, now),
         None => {
             Ok(Verdict::Failed(Error::internal(format!("tasks do not support the kind {kind}"))))
         }
     }
 }
 
-pub(crate) fn of_vm(at: &At, home: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
-    with::<Vm>(at, home, task, |task, vm| evaluate_vm(at, home, task, vm))
+pub(crate) fn of_vm(
+    state: &StoreSnapshot,
+    project: &ProjectRef,
+    task: &Object<Task>,
+) -> Result<Verdict> {
+    evaluate_target::<Vm>(state, project, task, |task, vm| evaluate_vm(state, project, task, vm))
 }
 
-pub(crate) fn of_volume(at: &At, home: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
-    with::<Volume>(at, home, task, |task, volume| {
+pub(crate) fn of_volume(
+    state: &StoreSnapshot,
+    project: &ProjectRef,
+    task: &Object<Task>,
+) -> Result<Verdict> {
+    evaluate_target::<Volume>(state, project, task, |task, volume| {
         if task.spec.action == Action::Detach {
-            return attachment::evaluate(at, home, task, volume);
+            return attachment::judge(state, project, task, volume);
         }
         if volume.status.location.is_none()
-            && let Ok(SourceState::Failed(error)) = pending_image::of_volume(at, home, volume)
+            && let Ok(SourceState::Failed(error)) = pending_image::of_volume(state, project, volume)
         {
             return Verdict::Failed(error);
         }
         match task.spec.action {
-            Action::Attach => return attachment::evaluate(at, home, task, volume),
-            Action::Resize => return grown(task, volume),
+            Action::Attach => return attachment::judge(state, project, task, volume),
+            Action::Resize => return resize_verdict(task, volume),
             _ => {}
         }
         let error = volume.status.data.as_ref().and_then(|data| data.error.as_ref());
-        made(volume.status.state == VolumeState::Ready, error)
+        creation_verdict(volume.status.state == VolumeState::Ready, error)
     })
 }
 
-pub(crate) fn of_image(at: &At, home: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
-    with::<Image>(at, home, task, |_, image| {
+pub(crate) fn of_image(
+    state: &StoreSnapshot,
+    project: &ProjectRef,
+    task: &Object<Task>,
+) -> Result<Verdict> {
+    evaluate_target::<Image>(state, project, task, |_, image| {
         let error = image.status.content.as_ref().and_then(|content| content.error.as_ref());
-        made(image.status.state == ImageState::Ready, error)
+        creation_verdict(image.status.state == ImageState::Ready, error)
     })
 }
 
-pub(crate) fn of_snapshot(at: &At, home: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
-    with::<Snapshot>(at, home, task, |_, snapshot| {
+pub(crate) fn of_snapshot(
+    state: &StoreSnapshot,
+    project: &ProjectRef,
+    task: &Object<Task>,
+) -> Result<Verdict> {
+    evaluate_target::<Snapshot>(state, project, task, |_, snapshot| {
         let error = snapshot.status.data.as_ref().and_then(|data| data.error.as_ref());
-        made(snapshot.status.state == SnapshotState::Ready, error)
+        creation_verdict(snapshot.status.state == SnapshotState::Ready, error)
     })
 }
 
@@ -117,14 +133,14 @@ pub(super) fn noun(action: Action) -> &'static str {
 }
 
 /// Handles the cases common to all target kinds, and calls `goal` for the rest.
-pub(crate) fn with<K: Kind>(
-    at: &At,
-    home: &ProjectRef,
+pub(crate) fn evaluate_target<K: Kind>(
+    state: &StoreSnapshot,
+    project: &ProjectRef,
     task: &Object<Task>,
     goal: impl Fn(&Object<Task>, &Object<K>) -> Verdict,
 ) -> Result<Verdict> {
     let spec = &task.spec;
-    let found = object::get::<K>(at, Some(home.uid), &spec.target.name)?;
+    let found = object::get::<K>(state, Some(project.uid), &spec.target.name)?;
     let Some(target) = found.filter(|found| found.meta.uid == spec.target.uid) else {
         return Ok(match spec.action {
             Action::Delete => Verdict::Done,
@@ -135,10 +151,10 @@ pub(crate) fn with<K: Kind>(
             ))),
         });
     };
-    let being_made = matches!(spec.action, Action::Create | Action::Import | Action::Snapshot);
+    let is_creation = matches!(spec.action, Action::Create | Action::Import | Action::Snapshot);
     Ok(match target.meta.deleting {
         _ if spec.action == Action::Delete => Verdict::Wait,
-        _ if spec.cancel && being_made => Verdict::Wait,
+        _ if spec.cancel && is_creation => Verdict::Wait,
         // A cancelled migration must be rolled back first.
         None if spec.action == Action::Migrate => goal(task, &target),
         _ if spec.cancel => Verdict::Cancelled(None),
@@ -150,7 +166,7 @@ pub(crate) fn with<K: Kind>(
     })
 }
 
-pub(crate) fn made(ready: bool, error: Option<&Error>) -> Verdict {
+pub(crate) fn creation_verdict(ready: bool, error: Option<&Error>) -> Verdict {
     match (ready, error) {
         (true, _) => Verdict::Done,
         (_, Some(error)) => Verdict::Failed(error.clone()),
@@ -159,7 +175,7 @@ pub(crate) fn made(ready: bool, error: Option<&Error>) -> Verdict {
 }
 
 /// Evaluates a resize task. The node retries a failed resize on its own, without a task.
-fn grown(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
+fn resize_verdict(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
     let Some(data) = &volume.status.data else { return Verdict::Wait };
     if data.observed_generation < task.spec.generation {
         return Verdict::Wait;
@@ -167,90 +183,105 @@ fn grown(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
     let Some(error) = data.error.as_ref().or(data.grow_error.as_ref()) else {
         return Verdict::Done;
     };
-    let again = "the resize is retried automatically; check it with `novacron volume show`";
-    let hint = error.hint.iter().map(String::as_str).chain([again]).collect::<Vec<_>>().join("; ");
+    let retry_hint = "the resize is retried automatically; check it with `novacron volume show`";
+    let hint =
+        error.hint.iter().map(String::as_str).chain([retry_hint]).collect::<Vec<_>>().join("; ");
     let message = format!("volume \"{}\" was not resized: {}", volume.name(), error.message);
     Verdict::Failed(Error { message, ..error.clone() }.hint(hint))
 }
 
-fn evaluate_vm(at: &At, home: &ProjectRef, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
+fn evaluate_vm(
+    state: &StoreSnapshot,
+    project: &ProjectRef,
+    task: &Object<Task>,
+    vm: &Object<Vm>,
+) -> Verdict {
     if task.spec.action == Action::Migrate {
         let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
         return done_if(vm.status.migration.is_none() && epoch >= task.spec.order);
     }
-    let Some(runtime) = &vm.status.runtime else { return unreported(at, home, task, vm) };
-    if let Some(error) = given_up(task, runtime) {
+    let Some(runtime) = &vm.status.runtime else {
+        return evaluate_unreported(state, project, task, vm);
+    };
+    if let Some(error) = reported_failure(task, runtime) {
         return Verdict::Failed(error);
     }
     let (spec, done) = (&task.spec, &runtime.done);
-    let followed = runtime.observed_generation >= spec.generation;
+    let observed = runtime.observed_generation >= spec.generation;
     let reached = match spec.action {
-        Action::Start | Action::Resume => started(vm, runtime, followed),
-        Action::Restart if done.restart >= spec.order => started(vm, runtime, followed),
+        Action::Start | Action::Resume => start_verdict(vm, runtime, observed),
+        Action::Restart if done.restart >= spec.order => start_verdict(vm, runtime, observed),
         Action::Restart => Verdict::Wait,
         Action::Reset => done_if(done.reset >= spec.order),
         Action::Restore if done.restore < spec.order => Verdict::Wait,
-        Action::Stop => done_if(followed && ended(runtime)),
-        Action::Pause => paused(vm, runtime, followed),
+        Action::Stop => done_if(observed && has_exited(runtime)),
+        Action::Pause => pause_verdict(vm, runtime, observed),
         _ => match vm.spec.run {
-            Run::Running => started(vm, runtime, followed),
-            Run::Stopped if runtime.state == VmState::Failed && followed => failed(vm, runtime),
-            Run::Stopped => done_if(followed && ended(runtime)),
-            Run::Paused => paused(vm, runtime, followed),
+            Run::Running => start_verdict(vm, runtime, observed),
+            Run::Stopped if runtime.state == VmState::Failed && observed => {
+                failure_verdict(vm, runtime)
+            }
+            Run::Stopped => done_if(observed && has_exited(runtime)),
+            Run::Paused => pause_verdict(vm, runtime, observed),
         },
     };
     match reached {
-        Verdict::Wait => overtaken(task, vm),
+        Verdict::Wait => cancel_if_superseded(task, vm),
         verdict => verdict,
     }
 }
 
 /// Evaluates a task whose VM has no runtime report yet.
-fn unreported(at: &At, home: &ProjectRef, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
+fn evaluate_unreported(
+    state: &StoreSnapshot,
+    project: &ProjectRef,
+    task: &Object<Task>,
+    vm: &Object<Vm>,
+) -> Verdict {
     let placed = vm.status.placement.as_ref().is_some_and(|placement| placement.node.is_some());
     if !placed
         && matches!(task.spec.action, Action::Create | Action::Start)
-        && let Ok(SourceState::Failed(error)) = pending_image::of_vm(at, home, vm)
+        && let Ok(SourceState::Failed(error)) = pending_image::of_vm(state, project, vm)
     {
         return Verdict::Failed(error);
     }
     match task.spec.action {
         Action::Stop if !placed && vm.spec.run == Run::Stopped => Verdict::Done,
-        _ => overtaken(task, vm),
+        _ => cancel_if_superseded(task, vm),
     }
 }
 
 /// The error, if the agent reports that this request failed.
-fn given_up(task: &Object<Task>, runtime: &Runtime) -> Option<Error> {
+fn reported_failure(task: &Object<Task>, runtime: &Runtime) -> Option<Error> {
     let failure = runtime.failure.as_ref()?;
     let spec = &task.spec;
-    let same = failure.action == spec.action
+    let matches_task = failure.action == spec.action
         && failure.generation >= spec.generation
         && failure.order >= spec.order;
-    same.then(|| failure.error.clone())
+    matches_task.then(|| failure.error.clone())
 }
 
-fn started(vm: &Object<Vm>, runtime: &Runtime, followed: bool) -> Verdict {
+fn start_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict {
     let by_guest = runtime.exit.as_ref().is_some_and(|exit| exit.cause == ExitCause::Guest);
     match runtime.state {
-        _ if !followed => Verdict::Wait,
+        _ if !observed => Verdict::Wait,
         VmState::Running => Verdict::Done,
         VmState::Stopped if by_guest => Verdict::Done,
-        VmState::Failed => failed(vm, runtime),
+        VmState::Failed => failure_verdict(vm, runtime),
         _ => Verdict::Wait,
     }
 }
 
-fn paused(vm: &Object<Vm>, runtime: &Runtime, followed: bool) -> Verdict {
+fn pause_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict {
     match runtime.state {
-        _ if !followed => Verdict::Wait,
+        _ if !observed => Verdict::Wait,
         VmState::Paused => Verdict::Done,
-        VmState::Failed => failed(vm, runtime),
+        VmState::Failed => failure_verdict(vm, runtime),
         _ => Verdict::Wait,
     }
 }
 
-fn failed(vm: &Object<Vm>, runtime: &Runtime) -> Verdict {
+fn failure_verdict(vm: &Object<Vm>, runtime: &Runtime) -> Verdict {
     let name = vm.name();
     let reason = runtime.reason.as_deref().unwrap_or("its node reported no reason");
     let message = format!("VM \"{name}\" has failed: {reason}");
@@ -262,13 +293,13 @@ fn failed(vm: &Object<Vm>, runtime: &Runtime) -> Verdict {
 }
 
 /// No process of the guest is left.
-fn ended(runtime: &Runtime) -> bool {
+fn has_exited(runtime: &Runtime) -> bool {
     matches!(runtime.state, VmState::Stopped | VmState::Failed)
 }
 
 /// Cancels the task if a later request asks for a conflicting state.
-fn overtaken(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
-    let against = match task.spec.action {
+fn cancel_if_superseded(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
+    let conflicts = match task.spec.action {
         Action::Start | Action::Resume | Action::Restart | Action::Reset => {
             vm.spec.run != Run::Running
         }
@@ -276,15 +307,15 @@ fn overtaken(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
         Action::Pause => vm.spec.run != Run::Paused,
         _ => false,
     };
-    if !against || vm.meta.generation <= task.spec.generation {
+    if !conflicts || vm.meta.generation <= task.spec.generation {
         return Verdict::Wait;
     }
-    let now = match vm.spec.run {
+    let action = match vm.spec.run {
         Run::Running => "run",
         Run::Stopped => "stop",
         Run::Paused => "pause",
     };
-    let message = format!("VM \"{}\" was told to {now} meanwhile", vm.name());
+    let message = format!("VM \"{}\" was told to {action} meanwhile", vm.name());
     Verdict::Cancelled(Some(Error::new(Code::Conflict, message)))
 }
 

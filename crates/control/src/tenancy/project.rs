@@ -17,7 +17,7 @@ const DESCRIPTION_BYTES_MAX: usize = 4096;
 
 impl Resource for Project {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        check(&draft.spec.description)?;
+        check_description(&draft.spec.description)?;
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let rows = match project::organization_of(&meta.name) {
@@ -44,7 +44,7 @@ impl Resource for Project {
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         check_alive(old)?;
-        check(&new.spec.description)
+        check_description(&new.spec.description)
     }
 
     fn delete(
@@ -56,9 +56,9 @@ impl Resource for Project {
         if name == project::DEFAULT {
             return Err(Error::conflict(format!("built-in project \"{name}\" cannot be deleted")));
         }
-        let inside = request.at.indexed(index::PROJECT, &uid.to_string(), "");
-        if !inside.is_empty() {
-            let list = named(&inside);
+        let blockers = request.at.indexed(index::PROJECT, &uid.to_string(), "");
+        if !blockers.is_empty() {
+            let list = named(&blockers);
             return Err(Error::conflict(format!("project \"{name}\" still has {list}"))
                 .hint("delete its resources first"));
         }
@@ -79,20 +79,20 @@ impl Resource for Project {
         Ok(Admitted::done(txn))
     }
 
-    fn complete(at: &Snapshot, project: &mut Object<Self>) {
+    fn complete(state: &Snapshot, project: &mut Object<Self>) {
         let Ok(name) = ProjectName::new(project.name()) else { return };
-        let holder = QuotaSubject::Project(name);
-        project.status.used = quota::used(at, &holder);
-        project.status.quota = quota::hard(at, &holder);
+        let subject = QuotaSubject::Project(name);
+        project.status.used = quota::used(state, &subject);
+        project.status.quota = quota::hard(state, &subject);
     }
 
-    fn preview_delete(at: &Snapshot, project: &Object<Self>) -> DeletePreview {
-        let networks = object::list::<Network>(at, Some(project.meta.uid));
+    fn preview_delete(state: &Snapshot, project: &Object<Self>) -> DeletePreview {
+        let networks = object::list::<Network>(state, Some(project.meta.uid));
         DeletePreview { goes: networks.iter().map(Object::reference).collect(), stays: Vec::new() }
     }
 }
 
-fn check(description: &str) -> Result<()> {
+fn check_description(description: &str) -> Result<()> {
     if description.len() > DESCRIPTION_BYTES_MAX {
         let message = format!("the description is longer than {DESCRIPTION_BYTES_MAX} bytes");
         return Err(Error::invalid("spec.description", message));

@@ -24,62 +24,66 @@ pub(super) struct GlobalObjects {
 pub(super) type HardwareClass = String;
 
 impl GlobalObjects {
-    pub fn of(at: &Snapshot) -> Self {
-        let mut commons = Self::default();
+    pub fn of(state: &Snapshot) -> Self {
+        let mut globals = Self::default();
         for kind in KindId::all() {
             let rules = hooks(kind).worker.as_ref();
             let Some(is_global) = rules.and_then(|rules| rules.global) else { continue };
-            let objects = object_keys(at, &key::prefix_of(kind.name(), kind.info().scope, None));
+            let objects =
+                records_by_object(state, &key::prefix_of(kind.name(), kind.info().scope, None));
             let selected = objects.into_iter().filter(|(_, records)| is_global(records));
-            commons.objects.extend(selected.map(|(family, _)| family));
+            globals.objects.extend(selected.map(|(object_key, _)| object_key));
         }
-        for (family, records) in object_keys(at, &key::prefix::<Node>(None)) {
-            let name = family.as_str().rsplit('/').next().unwrap_or_default();
+        for (object_key, records) in records_by_object(state, &key::prefix::<Node>(None)) {
+            let name = object_key.as_str().rsplit('/').next().unwrap_or_default();
             if let Some(class) = hardware_class(&records)
-                && !is_witness(at, name)
+                && !is_witness(state, name)
             {
-                commons.nodes.entry(class).or_insert(family);
+                globals.nodes.entry(class).or_insert(object_key);
             }
         }
-        commons
+        globals
     }
 
     /// Whether a change can affect the set of global objects.
     pub fn may_change(&self, change: &Change) -> bool {
-        let (family, records): (&Key, Vec<&Record>) = match change {
-            Change::Updated { key: family, records, .. } => (family, records.iter().collect()),
-            Change::Removed { key: family, .. } => (family, Vec::new()),
+        let (object_key, records): (&Key, Vec<&Record>) = match change {
+            Change::Family { family: object_key, records, .. } => {
+                (object_key, records.iter().collect())
+            }
+            Change::Gone { family: object_key, .. } => (object_key, Vec::new()),
             Change::Entry { .. } => return false,
         };
-        if let Some(is_global) = rules_of(family.as_str()).and_then(|rules| rules.global)
-            && (!records.is_empty() && is_global(&records)) != self.objects.contains(family)
+        if let Some(is_global) = rules_of(object_key.as_str()).and_then(|rules| rules.global)
+            && (!records.is_empty() && is_global(&records)) != self.objects.contains(object_key)
         {
             return true;
         }
-        if KindId::of_key(family.as_str()) != Some(KindId::Node) {
+        if KindId::of_key(object_key.as_str()) != Some(KindId::Node) {
             return false;
         }
         let class = hardware_class(&records);
-        let left_class =
-            |(known, node): (&HardwareClass, &Key)| node == family && class.as_ref() != Some(known);
+        let left_class = |(known, node): (&HardwareClass, &Key)| {
+            node == object_key && class.as_ref() != Some(known)
+        };
         // The first node by name represents its class, so all replicas choose the same one.
         let is_first =
-            |class: &HardwareClass| self.nodes.get(class).is_none_or(|first| family < first);
+            |class: &HardwareClass| self.nodes.get(class).is_none_or(|first| object_key < first);
         class.as_ref().is_some_and(is_first) || self.nodes.iter().any(left_class)
     }
 }
 
-fn object_keys<'a>(at: &'a Snapshot, prefix: &str) -> Vec<(Key, Vec<&'a Record>)> {
-    let mut families: Vec<(Key, Vec<&Record>)> = Vec::new();
-    for record in at.scan(prefix, prefix) {
-        match families.last_mut() {
-            Some((family, records)) if family.as_str() == record.key.object_key() => {
+fn records_by_object<'a>(state: &'a Snapshot, prefix: &str) -> Vec<(Key, Vec<&'a Record>)> {
+    let mut objects: Vec<(Key, Vec<&Record>)> = Vec::new();
+    for record in state.scan(prefix, prefix) {
+        match objects.last_mut() {
+            Some((object_key, records)) if object_key.as_str() == record.key.object_key() => {
                 records.push(record);
             }
-            _ => families.push((Key::new(record.key.object_key()), vec![record])),
+            _ => objects.push((Key::new(record.key.object_key()), vec![record])),
         }
     }
-    families
+    objects
 }
 
 /// The hardware class of a node; `None` until it has reported.

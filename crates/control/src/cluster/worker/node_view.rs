@@ -12,125 +12,127 @@ use super::{References, Sections, WorkerPolicy, rules_of};
 use crate::index::{self, row};
 
 pub(super) struct NodeViewBuilder {
-    rights: WorkerPolicy,
+    policy: WorkerPolicy,
     node: String,
     /// Uids of the guests that may be running on the node, until their VMs have been looked up.
     guests: Vec<String>,
     /// VMs assigned to other nodes whose guests still run on this one.
-    strangers: Vec<Key>,
+    foreign_vms: Vec<Key>,
     /// The references of each object, cached from the last computation.
-    named: BTreeMap<Key, Named>,
+    cache: BTreeMap<Key, CachedReferences>,
 }
 
 /// The cached references of one object.
-struct Named {
+struct CachedReferences {
     /// The object's highest revision and record count, for cache validation.
-    stamp: (Revision, usize),
+    version: (Revision, usize),
     references: References,
 }
 
 impl NodeViewBuilder {
-    pub fn new(rights: WorkerPolicy, node: &str, guests: Vec<String>) -> Self {
-        let (node, strangers, named) = (node.to_owned(), Vec::new(), BTreeMap::new());
-        Self { rights, node, guests, strangers, named }
+    pub fn new(policy: WorkerPolicy, node: &str, guests: Vec<String>) -> Self {
+        let (node, foreign_vms, cache) = (node.to_owned(), Vec::new(), BTreeMap::new());
+        Self { policy, node, guests, foreign_vms, cache }
     }
 }
 
 impl ViewBuilder for NodeViewBuilder {
-    fn build(&mut self, at: &Snapshot) -> NodeView {
-        let mut sight = NodeView::default();
+    fn look(&mut self, state: &Snapshot) -> NodeView {
+        let mut view = NodeView::default();
         let node = self.node.as_str();
-        sight.add_object(at, &key::object::<Node>(None, node));
-        sight.add_object(at, &key::object::<Member>(None, node));
-        self.add_global_objects(at, &mut sight);
-        let mut open = Vec::new();
+        view.add_object(state, &key::object::<Node>(None, node));
+        view.add_object(state, &key::object::<Member>(None, node));
+        self.add_global_objects(state, &mut view);
+        let mut pending = Vec::new();
         for name in [index::NODE, index::COPY] {
-            sight.watch_index(name, node);
-            open.extend(at.indexed(name, node, ""));
+            view.watch_index(name, node);
+            pending.extend(state.indexed(name, node, ""));
         }
         if !self.guests.is_empty() {
-            self.strangers = strangers(at, &open, std::mem::take(&mut self.guests));
+            self.foreign_vms = find_foreign_vms(state, &pending, std::mem::take(&mut self.guests));
         }
-        open.extend(self.strangers.iter().cloned());
-        for family in &open {
-            self.add_object(at, &mut sight, family.as_str());
+        pending.extend(self.foreign_vms.iter().cloned());
+        for object_key in &pending {
+            self.add_object(state, &mut view, object_key.as_str());
         }
-        let mut named = BTreeMap::new();
-        while let Some(family) = open.pop() {
-            if named.contains_key(&family) {
+        let mut cache = BTreeMap::new();
+        while let Some(object_key) = pending.pop() {
+            if cache.contains_key(&object_key) {
                 continue;
             }
-            let known =
-                self.named.remove(&family).filter(|known| known.stamp == stamp(at, &family));
-            let known = known.unwrap_or_else(|| Named::by(at, &family));
-            for (name, value) in &known.references.rows {
-                sight.watch_index(name, value);
-                for each in at.indexed(name, value, "") {
-                    self.add_object(at, &mut sight, each.as_str());
-                    if rules_of(each.as_str()).is_some_and(|rules| rules.follow_from_index) {
-                        open.push(each);
+            let cached = self
+                .cache
+                .remove(&object_key)
+                .filter(|cached| cached.version == version(state, &object_key));
+            let cached = cached.unwrap_or_else(|| CachedReferences::collect(state, &object_key));
+            for (name, value) in &cached.references.rows {
+                view.watch_index(name, value);
+                for referenced in state.indexed(name, value, "") {
+                    self.add_object(state, &mut view, referenced.as_str());
+                    if rules_of(referenced.as_str()).is_some_and(|rules| rules.follow_from_index) {
+                        pending.push(referenced);
                     }
                 }
             }
-            for each in &known.references.objects {
-                self.add_object(at, &mut sight, each.as_str());
+            for referenced in &cached.references.objects {
+                self.add_object(state, &mut view, referenced.as_str());
             }
-            open.extend(known.references.followed.iter().cloned());
-            named.insert(family, known);
+            pending.extend(cached.references.followed.iter().cloned());
+            cache.insert(object_key, cached);
         }
-        self.named = named;
-        sight
+        self.cache = cache;
+        view
     }
 }
 
 impl NodeViewBuilder {
-    fn add_global_objects(&self, at: &Snapshot, sight: &mut NodeView) {
-        let commons = self.rights.global_objects();
-        for family in &commons.objects {
-            self.add_object(at, sight, family.as_str());
+    fn add_global_objects(&self, state: &Snapshot, view: &mut NodeView) {
+        let globals = self.policy.global_objects();
+        for object_key in &globals.objects {
+            self.add_object(state, view, object_key.as_str());
         }
-        for family in commons.nodes.values() {
-            sight.add_record(at, family.as_str());
-            sight.add_record(at, &key::section(family.as_str(), "report"));
+        for object_key in globals.nodes.values() {
+            view.add_record(state, object_key.as_str());
+            view.add_record(state, &key::section(object_key.as_str(), "report"));
         }
     }
 
     /// Adds an object to the view. For per-node status sections, a worker receives only its own.
-    fn add_object(&self, at: &Snapshot, sight: &mut NodeView, family: &str) {
-        match rules_of(family).map(|rules| &rules.sections) {
+    fn add_object(&self, state: &Snapshot, view: &mut NodeView, object_key: &str) {
+        match rules_of(object_key).map(|rules| &rules.sections) {
             None => {}
-            Some(Sections::All) => sight.add_object(at, family),
+            Some(Sections::All) => view.add_object(state, object_key),
             Some(Sections::PerNode { list, shared }) => {
-                sight.add_record(at, family);
-                sight.add_record(at, &key::section(family, &format!("{list}/{}", self.node)));
+                view.add_record(state, object_key);
+                view.add_record(state, &key::section(object_key, &format!("{list}/{}", self.node)));
                 if let Some(add_shared) = shared {
-                    add_shared(at, sight, family);
+                    add_shared(state, view, object_key);
                 }
             }
         }
     }
 }
 
-fn stamp(at: &Snapshot, family: &Key) -> (Revision, usize) {
-    let records = at.object_records(family.as_str());
+fn version(state: &Snapshot, object_key: &Key) -> (Revision, usize) {
+    let records = state.object_records(object_key.as_str());
     (records.iter().map(|record| record.revision).max().unwrap_or(0), records.len())
 }
 
-impl Named {
-    fn by(at: &Snapshot, family: &Key) -> Self {
-        let name = family.as_str();
+impl CachedReferences {
+    fn collect(state: &Snapshot, object_key: &Key) -> Self {
+        let name = object_key.as_str();
         let project = name.split('/').nth(1).and_then(|project| Uuid::parse_str(project).ok());
         let mut references = References { project, ..References::default() };
         references.add_indexed(row(index::WAITS_ON, name));
         if let Some(collect) = rules_of(name).and_then(|rules| rules.references) {
-            collect(at, name, &mut references);
+            collect(state, name, &mut references);
         }
-        Self { stamp: stamp(at, family), references }
+        Self { version: version(state, object_key), references }
     }
 }
 
 /// The keys of the VMs with these uids that are not among the node's own objects.
-fn strangers(at: &Snapshot, own: &[Key], mut guests: Vec<String>) -> Vec<Key> {
+fn find_foreign_vms(state: &Snapshot, own: &[Key], mut guests: Vec<String>) -> Vec<Key> {
     #[derive(Deserialize)]
     struct Head {
         meta: Uid,
@@ -144,14 +146,14 @@ fn strangers(at: &Snapshot, own: &[Key], mut guests: Vec<String>) -> Vec<Key> {
         Some(head.meta.uid.to_string())
     };
     let own: BTreeSet<String> =
-        own.iter().filter_map(|family| uid(at.get(family.as_str())?)).collect();
+        own.iter().filter_map(|object_key| uid(state.get(object_key.as_str())?)).collect();
     guests.retain(|guest| !own.contains(guest));
     if guests.is_empty() {
         // The common case: avoid scanning all VMs in the cluster.
         return Vec::new();
     }
     let prefix = key::prefix::<Vm>(None);
-    let specs = at.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
-    let theirs = specs.filter(|record| uid(record).is_some_and(|uid| guests.contains(&uid)));
-    theirs.map(|record| record.key.clone()).collect()
+    let specs = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
+    let foreign = specs.filter(|record| uid(record).is_some_and(|uid| guests.contains(&uid)));
+    foreign.map(|record| record.key.clone()).collect()
 }

@@ -29,137 +29,146 @@ use crate::compute::vm::PLACEMENT;
 use crate::index::{self, row};
 
 /// Returns the preconditions that the node's permission depends on, or the reason for denial.
-pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
-    let mut still = Txn::new();
-    if let Some(prepared) = prepared(at, node, txn) {
-        require_unchanged_record(&mut still, at, &prepared);
-        return Ok(still.preconditions);
+pub(super) fn check(state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
+    let mut guards = Txn::new();
+    if let Some(prepared) = prepared_switch(state, node, txn) {
+        require_unchanged_record(&mut guards, state, &prepared);
+        return Ok(guards.preconditions);
     }
     if let Some(counter) = txn.counters.first() {
         return Err(format!("node \"{node}\" may not change {}: it is a worker", counter.name));
     }
-    let writer = Writer { at, node };
+    let writer = Writer { state, node };
     let mut touched = BTreeSet::from([key::object::<Node>(None, node)]);
     let written = txn.puts.iter().map(|put| (&put.key, Some(put)));
     for (key, put) in written.chain(txn.deletes.iter().map(|key| (key, None))) {
-        let right = writer.right(key, put).ok_or_else(|| {
+        let permission = writer.permission(key, put).ok_or_else(|| {
             format!(
                 "node \"{node}\" may not write {key}: a worker writes only its own status and \
                  that of its objects"
             )
         })?;
-        if let Right::As(record) = right {
-            require_unchanged_record(&mut still, at, &record);
+        if let WritePermission::WhileUnchanged(record) = permission {
+            require_unchanged_record(&mut guards, state, &record);
         }
         if put.is_some() {
-            still.preconditions.push(Precondition::Present(Key::new(key.object_key())));
+            guards.preconditions.push(Precondition::Present(Key::new(key.object_key())));
         }
         touched.insert(key.object_key().to_owned());
     }
     txn.appends.iter().try_for_each(|append| writer.check_event(append, &touched))?;
-    match txn.preconditions.iter().find(|it| !asks_about(it, &touched)) {
-        Some(question) => {
-            Err(format!("node \"{node}\" may not use precondition {question:?}: it is a worker"))
-        }
-        None => Ok(still.preconditions),
+    match txn.preconditions.iter().find(|it| !refers_to(it, &touched)) {
+        Some(precondition) => Err(format!(
+            "node \"{node}\" may not use precondition {precondition:?}: it is a worker"
+        )),
+        None => Ok(guards.preconditions),
     }
 }
 
 /// The key of the switch record, if it contains exactly this transaction and the node is the
 /// migration's target.
-fn prepared(at: &Snapshot, node: &str, txn: &Txn) -> Option<String> {
-    let placing = |put: &&Put| put.key.section() == Some(PLACEMENT);
-    let family = txn.puts.iter().find(placing)?.key.object_key().to_owned();
-    let switch = key::section(&family, SWITCH);
-    let prepared: serde_json::Value = serde_json::from_str(at.get(&switch)?.value.get()).ok()?;
-    let is_same = serde_json::to_value(txn).is_ok_and(|asked| asked == prepared);
-    let goes_there = migration(at, &family)?.to.as_str() == node;
-    (is_same && goes_there).then_some(switch)
+fn prepared_switch(state: &Snapshot, node: &str, txn: &Txn) -> Option<String> {
+    let is_placement = |put: &&Put| put.key.section() == Some(PLACEMENT);
+    let object_key = txn.puts.iter().find(is_placement)?.key.object_key().to_owned();
+    let switch = key::section(&object_key, SWITCH);
+    let prepared: serde_json::Value = serde_json::from_str(state.get(&switch)?.value.get()).ok()?;
+    let is_same = serde_json::to_value(txn).is_ok_and(|requested| requested == prepared);
+    let is_target = migration(state, &object_key)?.to.as_str() == node;
+    (is_same && is_target).then_some(switch)
 }
 
-fn migration(at: &Snapshot, family: &str) -> Option<Migration> {
-    let record = at.get(&key::section(family, "migration"))?;
+fn migration(state: &Snapshot, object_key: &str) -> Option<Migration> {
+    let record = state.get(&key::section(object_key, "migration"))?;
     serde_json::from_str(record.value.get()).ok()
 }
 
 /// The basis of a node's permission to write a record.
-enum Right {
+enum WritePermission {
     /// The permission is unconditional.
-    Own,
+    Unconditional,
     /// The permission holds while this record is unchanged.
-    As(String),
+    WhileUnchanged(String),
 }
 
 struct Writer<'a> {
-    at: &'a Snapshot,
+    state: &'a Snapshot,
     node: &'a str,
 }
 
 impl Writer<'_> {
     /// `put` is the write, or `None` for a deletion.
-    fn right(&self, key: &Key, put: Option<&Put>) -> Option<Right> {
-        let (family, section) = (key.object_key(), key.section()?);
+    fn permission(&self, key: &Key, put: Option<&Put>) -> Option<WritePermission> {
+        let (object_key, section) = (key.object_key(), key.section()?);
         let (name, section_node) =
             section.split_once('/').map_or((section, None), |(list, node)| (list, Some(node)));
-        let (_, rule) = *rules_of(family)?.writes.iter().find(|(listed, _)| *listed == name)?;
+        let (_, rule) = *rules_of(object_key)?.writes.iter().find(|(listed, _)| *listed == name)?;
         let rows = put.map_or(&[][..], |put| &put.index);
         let is_own_section = section_node == Some(self.node);
-        let is_own_object = family.rsplit('/').next() == Some(self.node);
+        let is_own_object = object_key.rsplit('/').next() == Some(self.node);
         match rule {
             Write::PerNode { index } => {
                 let allowed = index.map(|index| row(index, self.node));
                 let rows_allowed = rows.iter().all(|row| Some(row) == allowed.as_ref());
-                (is_own_section && rows_allowed).then_some(Right::Own)
+                (is_own_section && rows_allowed).then_some(WritePermission::Unconditional)
             }
-            Write::DeletePerNode => (is_own_section && put.is_none()).then_some(Right::Own),
+            Write::DeletePerNode => {
+                (is_own_section && put.is_none()).then_some(WritePermission::Unconditional)
+            }
             _ if section_node.is_some() || !rows.is_empty() => None,
-            Write::OwnObject => is_own_object.then_some(Right::Own),
-            Write::DeleteFromOwnObject => (is_own_object && put.is_none()).then_some(Right::Own),
+            Write::OwnObject => is_own_object.then_some(WritePermission::Unconditional),
+            Write::DeleteFromOwnObject => {
+                (is_own_object && put.is_none()).then_some(WritePermission::Unconditional)
+            }
             Write::PoolFounder => {
                 let founder: PoolInitializer = serde_json::from_str(put?.value.get()).ok()?;
                 let allowed = founder.node.as_str() == self.node && self.may_initialize(key);
-                allowed.then(|| Right::As(key.to_string()))
+                allowed.then(|| WritePermission::WhileUnchanged(key.to_string()))
             }
             Write::MigrationSource | Write::MigrationTarget => {
-                let Migration { from, to, .. } = migration(self.at, family)?;
+                let Migration { from, to, .. } = migration(self.state, object_key)?;
                 let side = if matches!(rule, Write::MigrationSource) { from } else { to };
-                (side.as_str() == self.node).then(|| Right::As(key::section(family, "migration")))
+                (side.as_str() == self.node)
+                    .then(|| WritePermission::WhileUnchanged(key::section(object_key, "migration")))
             }
-            Write::Assigned => self.here(family).map(Right::As),
-            Write::TaskTargetAssigned => self.awaited(family).map(Right::As),
+            Write::Assigned => {
+                self.assignment_record(object_key).map(WritePermission::WhileUnchanged)
+            }
+            Write::TaskTargetAssigned => {
+                self.open_task_record(object_key).map(WritePermission::WhileUnchanged)
+            }
         }
     }
 
     /// Whether the pool has no founder yet, or its founder is this node or has been removed.
     fn may_initialize(&self, founder: &Key) -> bool {
-        let Some(record) = self.at.get(founder.as_str()) else { return true };
-        let known = serde_json::from_str::<PoolInitializer>(record.value.get());
-        known.is_ok_and(|PoolInitializer { node, .. }| {
+        let Some(record) = self.state.get(founder.as_str()) else { return true };
+        let known = serde_json::from_str::<Founder>(record.value.get());
+        known.is_ok_and(|Founder { node, .. }| {
             node.as_str() == self.node
-                || self.at.get(&key::object::<Node>(None, node.as_str())).is_none()
+                || self.state.get(&key::object::<Node>(None, node.as_str())).is_none()
         })
     }
 
     /// The key of the record that places the object on this node, if it is here.
-    fn here(&self, family: &str) -> Option<String> {
-        let record = rules_of(family)?.assignment?(family)?;
-        let placed = self.at.get(&record)?.index.contains(&row(index::NODE, self.node));
+    fn assignment_record(&self, object_key: &str) -> Option<String> {
+        let record = rules_of(object_key)?.assignment?(object_key)?;
+        let placed = self.state.get(&record)?.index.contains(&row(index::NODE, self.node));
         placed.then_some(record)
     }
 
     /// The key of the task's `open` section, if the task waits for an object on this node.
-    fn awaited(&self, task: &str) -> Option<String> {
+    fn open_task_record(&self, task: &str) -> Option<String> {
         let open = key::section(task, "open");
-        let rows = &self.at.get(&open)?.index;
+        let rows = &self.state.get(&open)?.index;
         let mut awaited = rows.iter().filter(|(name, _)| name == index::WAITS_ON);
-        awaited.any(|(_, family)| self.here(family).is_some()).then_some(open)
+        awaited.any(|(_, object_key)| self.assignment_record(object_key).is_some()).then_some(open)
     }
 
     fn check_event(&self, append: &Append, touched: &BTreeSet<String>) -> Result<(), String> {
         let (node, event) = (self.node, serde_json::from_str::<Event>(append.value.get()));
         let own = event.is_ok_and(|event| {
             event.actor == format!("node {node}")
-                && event.object.is_none_or(|it| self.knows(&it, touched))
+                && event.object.is_none_or(|it| self.may_report_on(&it, touched))
         });
         if append.stream == event::STREAM && append.keep == event::KEEP && own {
             return Ok(());
@@ -169,20 +178,20 @@ impl Writer<'_> {
 
     /// Whether the node may report an event about an object: the transaction writes it, or it is
     /// indexed under this node.
-    fn knows(&self, about: &ObjectRef, touched: &BTreeSet<String>) -> bool {
-        let project = about.project.as_ref();
-        let project =
-            project.and_then(|name| object::get::<Project>(self.at, None, name.as_str()).ok()?);
-        let scope = if about.project.is_some() { Scope::Project } else { Scope::Cluster };
-        let family =
-            key::prefix_of(&about.kind, scope, project.map(|it| it.meta.uid)) + &about.name;
-        let here = row(index::NODE, self.node);
-        touched.contains(&family)
-            || self.at.object_records(&family).iter().any(|it| it.index.contains(&here))
+    fn may_report_on(&self, subject: &ObjectRef, touched: &BTreeSet<String>) -> bool {
+        let project = subject.project.as_ref();
+        let project = project
+            .and_then(|name| object::get::<Project>(self.state, None, name.as_str()).ok()?);
+        let scope = if subject.project.is_some() { Scope::Project } else { Scope::Cluster };
+        let object_key =
+            key::prefix_of(&subject.kind, scope, project.map(|it| it.meta.uid)) + &subject.name;
+        let node_row = row(index::NODE, self.node);
+        touched.contains(&object_key)
+            || self.state.object_records(&object_key).iter().any(|it| it.index.contains(&node_row))
     }
 }
 
-fn asks_about(precondition: &Precondition, touched: &BTreeSet<String>) -> bool {
+fn refers_to(precondition: &Precondition, touched: &BTreeSet<String>) -> bool {
     match precondition {
         Precondition::Absent(key) | Precondition::At(key, _) | Precondition::Present(key) => {
             touched.contains(key.object_key())
