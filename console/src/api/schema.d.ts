@@ -742,8 +742,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Shows what a node's daemon has logged since its start.
-         * @description The daemon's own log, as its settings filter it: the newest 10000 lines or 4 MiB. Where one process simulates several nodes, each shows the lines of its own agent and those that belong to no single node.
+         * Shows the log of a node's daemon since it started.
+         * @description The daemon's log, filtered by its log settings: the newest 10000 lines or 4 MiB. If one process simulates several nodes, each node shows the lines of its own agent and those that belong to no node.
          */
         get: operations["node_logs"];
         put?: never;
@@ -1238,11 +1238,11 @@ export interface paths {
             };
             cookie?: never;
         };
-        /** Tells how much of an image's content has arrived. */
+        /** Shows the progress of an image upload. */
         get: operations["get_upload"];
         /**
-         * Sends the content of an image.
-         * @description Without `Upload-Offset` the body is the whole image, and nothing stays of one that is cut. With it the body is the rest of the image, or a part of it: what has arrived stays for a day when the connection breaks or the server restarts. `GET` tells how much that is, and the next part begins there. A part that begins at 0 begins anew. With `Upload-From` there is no body: on the unix socket a client hands over a file that it has opened (`SCM_RIGHTS`, beside the first bytes of the request), the node reads it, and the answer comes when the import has ended. The checksum then may follow after the image is ready, unless `spec.sha256` demands one.
+         * Uploads the content of an image.
+         * @description Without `Upload-Offset` the body is the whole image, and an interrupted upload is discarded. With it the upload is resumable: received data is kept for a day if the connection breaks or the server restarts. `GET` returns the offset of the next part. A part at offset 0 restarts the upload. With `Upload-From` there is no body: the client passes a file descriptor over the unix socket (`SCM_RIGHTS`, with the first bytes of the request), the node reads the file, and the response is sent when the import has ended. The checksum may then be set after the image is ready, unless `spec.sha256` is given.
          */
         put: operations["upload_image"];
         post?: never;
@@ -1602,8 +1602,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Sends a whole VM as one file that can be imported as an image.
-         * @description A tar archive of what the VM is like and all its disks, without passwords, media in drives, UEFI variables and the TPM's state. Sent as the content of an image it becomes one of kind `bundle` with a `machine`, from which VMs are made. It is put together on the node first, which takes the room of a copy of the disks until the client has it. The VM must be stopped, or a snapshot named.
+         * Exports a VM as one file that can be imported as an image.
+         * @description A tar archive of the VM's definition and all its disks, without passwords, CD-ROM media, UEFI variables and TPM state. Uploaded as an image, it becomes a `bundle` with a `machine`, from which VMs can be created. The node builds the archive first, which needs space for a copy of the disks until the download ends. The VM must be stopped unless a snapshot is given.
          */
         get: operations["export_vm"];
         put?: never;
@@ -1669,7 +1669,7 @@ export interface paths {
             };
             cookie?: never;
         };
-        /** Shows what the serial line, the hypervisor or the node's agent said. */
+        /** Shows the VM's serial, hypervisor or node agent log. */
         get: operations["vm_logs"];
         put?: never;
         post?: never;
@@ -1853,8 +1853,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Opens the screen (RFB).
-         * @description A WebSocket with binary frames. A ticket stands in for other credentials.
+         * Opens the graphical console (RFB).
+         * @description A WebSocket with binary frames. A ticket replaces other credentials.
          */
         get: operations["open_screen"];
         put?: never;
@@ -1877,7 +1877,7 @@ export interface paths {
         };
         /**
          * Opens the serial console.
-         * @description A WebSocket with binary frames. A ticket stands in for other credentials.
+         * @description A WebSocket with binary frames. A ticket replaces other credentials.
          */
         get: operations["open_serial"];
         put?: never;
@@ -1940,7 +1940,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Makes a ticket that opens one WebSocket within 30 seconds. */
+        /** Creates a ticket that opens one WebSocket within 30 seconds. */
         post: operations["create_ticket"];
         delete?: never;
         options?: never;
@@ -2004,8 +2004,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Sends what a volume holds, as one disk file.
-         * @description The file names no other and is as long as `Content-Length` says. It is put together on the node first, which takes the room of a copy until the client has it. The VM must be stopped, or a snapshot named.
+         * Exports a volume as one disk file.
+         * @description The file has no backing file, and `Content-Length` gives its size. The node builds it first, which needs space for a copy until the download ends. The VM must be stopped unless a snapshot is given.
          */
         get: operations["export_volume"];
         put?: never;
@@ -4275,6 +4275,7 @@ export interface components {
             founder?: components["schemas"]["Founder"] | null;
             /** @description One section per node. Writer: that node's agent, when usage changes by more than 1 %. */
             nodes?: components["schemas"]["PoolNode"][];
+            provisioned?: components["schemas"]["Bytes"] | null;
             reason?: string | null;
             /** @description Derived from the other fields. */
             state?: components["schemas"]["PoolState"];
@@ -7214,9 +7215,9 @@ export interface operations {
     node_logs: {
         parameters: {
             query?: {
-                /** @description How many of the newest bytes; 65536 unless said. */
+                /** @description Number of bytes from the end of the log. Default: 65536. */
                 tail?: number;
-                /** @description Go on with what comes. */
+                /** @description Keep streaming new output. */
                 follow?: boolean;
             };
             header?: never;
@@ -8883,7 +8884,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description How far it is. */
+            /** @description The upload's progress. */
             200: {
                 headers: {
                     /** @description The same number as `offset`. */
@@ -8908,11 +8909,11 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Where this part begins: what has arrived so far. */
+                /** @description Offset of this part: the bytes received so far. */
                 "Upload-Offset"?: number;
-                /** @description Bytes of the whole; needed beside `Upload-Offset`. */
+                /** @description Total size in bytes; required with `Upload-Offset`. */
                 "Upload-Length"?: number;
-                /** @description An open file came with the request, on the unix socket. */
+                /** @description A file descriptor is passed over the unix socket. */
                 "Upload-From"?: "descriptor";
             };
             path: {
@@ -8927,7 +8928,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The part has arrived; more is to come. */
+            /** @description The part was received; more are expected. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -8936,7 +8937,7 @@ export interface operations {
                     "application/json": components["schemas"]["Uploaded"];
                 };
             };
-            /** @description All bytes have arrived; the task follows the import. */
+            /** @description The upload is complete; the task tracks the import. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10034,7 +10035,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The program has ended. */
+            /** @description The program has exited. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -10090,7 +10091,7 @@ export interface operations {
     export_vm: {
         parameters: {
             query?: {
-                /** @description A snapshot of the VM (`SNAPSHOT` or `VM.SNAPSHOT`) that is read in place of what the disks hold now. */
+                /** @description A snapshot of the VM (`SNAPSHOT` or `VM.SNAPSHOT`) to export instead of the current disk content. */
                 snapshot?: string;
             };
             header?: never;
@@ -10244,11 +10245,11 @@ export interface operations {
     vm_logs: {
         parameters: {
             query?: {
-                /** @description Which log; the serial line's unless said. */
+                /** @description The log to read. Default: `serial`. */
                 source?: "serial" | "qemu" | "agent";
-                /** @description How many of the newest bytes; 65536 unless said. */
+                /** @description Number of bytes from the end of the log. Default: 65536. */
                 tail?: number;
-                /** @description Go on with what comes. */
+                /** @description Keep streaming new output. */
                 follow?: boolean;
             };
             header?: never;
@@ -10604,7 +10605,7 @@ export interface operations {
             query?: {
                 /** @description From `tickets`. */
                 ticket?: string;
-                /** @description How many bytes of earlier output come first; 65536 unless said. */
+                /** @description Bytes of earlier output to send first. Default: 65536. */
                 replay?: number;
             };
             header?: never;
@@ -10982,9 +10983,9 @@ export interface operations {
     export_volume: {
         parameters: {
             query?: {
-                /** @description Of the file; qcow2 unless said. */
+                /** @description The file format. Default: `qcow2`. */
                 format?: "qcow2" | "raw";
-                /** @description A snapshot of the VM (`SNAPSHOT` or `VM.SNAPSHOT`) that is read in place of what the disks hold now. */
+                /** @description A snapshot of the VM (`SNAPSHOT` or `VM.SNAPSHOT`) to export instead of the current disk content. */
                 snapshot?: string;
             };
             header?: never;

@@ -12,7 +12,7 @@ const WORD_BITS: usize = u64::BITS as usize;
 const WORDS: usize = permission::COUNT.div_ceil(WORD_BITS);
 
 /// Every permission, in the order of its bit.
-static NAMES: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| permission::each().collect());
+static NAMES: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| permission::all().collect());
 
 /// The permissions of each built-in role at each scope.
 static BUILT_IN: LazyLock<[[Permissions; 3]; ROLES.len()]> = LazyLock::new(|| {
@@ -39,7 +39,7 @@ pub enum Reach {
 pub struct Permission {
     kind: &'static str,
     verb: &'static str,
-    /// Its position in [`permission::each`].
+    /// Its position in [`permission::all`].
     index: usize,
 }
 
@@ -72,12 +72,14 @@ impl Permissions {
 
     /// The permissions that a custom role lists, limited to those of `admin` at the same scope.
     pub fn listed(patterns: &[String], reach: Reach) -> Self {
-        let listed = |(kind, verb)| patterns.iter().any(|text| permission::means(text, kind, verb));
-        Self::from_flags(permission::each().map(listed))
+        let listed = |(kind, verb)| {
+            patterns.iter().any(|text| permission::pattern_matches(text, kind, verb))
+        };
+        Self::from_flags(permission::all().map(listed))
             & Self::of_role(ROLES[0], reach).unwrap_or_default()
     }
 
-    /// Takes one flag per permission, in the order of [`permission::each`].
+    /// Takes one flag per permission, in the order of [`permission::all`].
     fn from_flags(flags: impl Iterator<Item = bool>) -> Self {
         let mut words = [0; WORDS];
         for (index, flag) in flags.enumerate() {
@@ -188,10 +190,10 @@ mod tests {
 
     #[test]
     fn no_two_permissions_share_a_bit() {
-        for (kind, verb) in permission::each() {
+        for (kind, verb) in permission::all() {
             let only = Permissions::listed(&[format!("{kind}:{verb}")], Reach::System);
             let granted =
-                permission::each().filter(|(k, v)| only.has(Permission::find(k, v).unwrap()));
+                permission::all().filter(|(k, v)| only.has(Permission::find(k, v).unwrap()));
             assert_eq!(granted.collect::<Vec<_>>(), [(kind, verb)]);
         }
     }

@@ -58,13 +58,13 @@ impl UserPermissions {
     }
 
     /// The permissions in a scope, from all grants.
-    pub fn at(&self, scope: AccessScope<'_>) -> Permissions {
+    pub fn in_scope(&self, scope: AccessScope<'_>) -> Permissions {
         self.system | self.scoped_permissions(scope)
     }
 
     /// Whether the user may learn that a scope exists: they have a role in it, or can read all
     /// objects of its kind.
-    pub fn know(&self, scope: AccessScope<'_>) -> bool {
+    pub fn can_see_scope(&self, scope: AccessScope<'_>) -> bool {
         let kind = match scope {
             AccessScope::System => return true,
             AccessScope::Organization(_) => Organization::KIND,
@@ -88,22 +88,27 @@ impl UserPermissions {
     }
 
     /// Whether these permissions include all of `other`, in every scope.
-    pub fn cover(&self, other: &Self) -> bool {
+    pub fn covers(&self, other: &Self) -> bool {
         let organizations = other.organizations.iter();
         let projects = other.projects.iter();
         self.system.covers(other.system)
             && organizations
                 .map(|(name, granted)| (AccessScope::Organization(name), granted))
                 .chain(projects.map(|(name, granted)| (AccessScope::Project(name), granted)))
-                .all(|(scope, granted)| self.at(scope).covers(*granted))
+                .all(|(scope, granted)| self.in_scope(scope).covers(*granted))
     }
 
     /// The permissions of a token that is restricted to a role or a project.
-    pub fn narrowed(&self, state: &Snapshot, role: Option<&str>, project: Option<&str>) -> Self {
+    pub fn restricted_to(
+        &self,
+        state: &Snapshot,
+        role: Option<&str>,
+        project: Option<&str>,
+    ) -> Self {
         let mut restricted = match project {
             None => self.clone(),
             Some(name) => {
-                let granted = self.at(AccessScope::Project(name));
+                let granted = self.in_scope(AccessScope::Project(name));
                 let limit = Permissions::of_role("admin", Reach::Project).unwrap_or_default();
                 Self { projects: [(name.to_owned(), granted & limit)].into(), ..Self::default() }
             }
@@ -151,7 +156,8 @@ fn scope_exists(state: &Snapshot, grant: &Record, scope: AccessScope<'_>) -> boo
         AccessScope::Project(name) => key::object::<Project>(None, name),
     };
     let uid = state.get(&object_key).and_then(read::<Head>).map(|head| head.meta.uid);
-    let granted_uid = grant.index.iter().find(|(name, _)| name == PLACE_INDEX).map(|(_, uid)| uid);
+    let granted_uid =
+        grant.index.iter().find(|(name, _)| name == GRANT_SCOPE_INDEX).map(|(_, uid)| uid);
     uid.is_some() && uid.as_ref() == granted_uid
 }
 
@@ -204,7 +210,7 @@ mod tests {
         for (field, name) in scope.as_object().unwrap() {
             spec[field] = name.clone();
         }
-        let rows = [(GRANTEE_INDEX, uid(1)), (PLACE_INDEX, scope_uid.to_owned())];
+        let rows = [(GRANTEE_INDEX, uid(1)), (GRANT_SCOPE_INDEX, scope_uid.to_owned())];
         put::<Grant>(txn, &uid(n), n, &spec, &rows);
     }
 
@@ -228,7 +234,7 @@ mod tests {
 
     fn has_permission(permissions: &UserPermissions, scope: AccessScope<'_>, text: &str) -> bool {
         let (kind, verb) = text.split_once(':').unwrap();
-        permissions.at(scope).has(Permission::find(kind, verb).unwrap())
+        permissions.in_scope(scope).has(Permission::find(kind, verb).unwrap())
     }
 
     #[test]
@@ -251,7 +257,7 @@ mod tests {
             AccessScope::Organization("default"),
             AccessScope::Project("other"),
         ] {
-            assert!(permissions.at(foreign).is_none(), "{foreign:?}");
+            assert!(permissions.in_scope(foreign).is_none(), "{foreign:?}");
         }
     }
 
@@ -273,7 +279,7 @@ mod tests {
         assert!(has_permission(&permissions, AccessScope::Project("team"), "vm:exec"));
         assert!(!has_permission(&permissions, AccessScope::Project("team"), "vm:start"));
         assert!(!has_permission(&permissions, AccessScope::Project("team"), "node:read"));
-        assert!(permissions.at(AccessScope::System).is_none());
+        assert!(permissions.in_scope(AccessScope::System).is_none());
     }
 
     #[test]
@@ -283,22 +289,22 @@ mod tests {
             grant(txn, 21, "viewer", &json!({ "project": "team" }), &uid(10));
         });
         let permissions = ana(&state);
-        let web = permissions.narrowed(&state, None, Some("acme:web"));
-        let viewer = permissions.narrowed(&state, Some("viewer"), None);
-        let checks = permissions.narrowed(&state, Some("checks"), Some("acme:web"));
+        let web = permissions.restricted_to(&state, None, Some("acme:web"));
+        let viewer = permissions.restricted_to(&state, Some("viewer"), None);
+        let checks = permissions.restricted_to(&state, Some("checks"), Some("acme:web"));
         assert!(has_permission(&web, AccessScope::Project("acme:web"), "vm:create"));
-        assert!(web.at(AccessScope::Organization("acme")).is_none());
+        assert!(web.in_scope(AccessScope::Organization("acme")).is_none());
         assert!(has_permission(&viewer, AccessScope::Project("acme:web"), "vm:read"));
         assert!(!has_permission(&viewer, AccessScope::Project("acme:web"), "vm:create"));
         assert!(has_permission(&checks, AccessScope::Project("acme:web"), "vm:exec"));
         for subset in [&web, &viewer, &checks] {
             assert!(
-                permissions.cover(subset)
-                    && !subset.cover(&permissions)
-                    && UserPermissions::all().cover(subset)
+                permissions.covers(subset)
+                    && !subset.covers(&permissions)
+                    && UserPermissions::all().covers(subset)
             );
         }
-        let viewer = UserPermissions::all().narrowed(&state, Some("viewer"), None);
+        let viewer = UserPermissions::all().restricted_to(&state, Some("viewer"), None);
         assert!(has_permission(&viewer, AccessScope::Project("team"), "vm:read"));
     }
 }

@@ -29,7 +29,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     stale_guests::kill_stale_guests(&node).await;
     loop {
         let state = node.store.snapshot();
-        let mut placed = node.store.watch(placed_here(&node), state.revision());
+        let mut placed = node.store.watch(select_assigned(&node), state.revision());
         let mut snapshots = node.store.watch(select_all::<VmSnapshot>(), state.revision());
         // Includes other nodes' images, because this node may have a copy.
         let mut images = node.store.watch(select_all::<Image>(), state.revision());
@@ -50,7 +50,7 @@ pub(crate) async fn run(node: Arc<Node>) {
 }
 
 /// Selects the objects assigned to this node.
-pub(crate) fn placed_here(node: &Node) -> Selection {
+pub(crate) fn select_assigned(node: &Node) -> Selection {
     let (name, value) = (key::NODE_INDEX.to_owned(), node.name().to_owned());
     Selection::Index { prefix: String::new(), name, value }
 }
@@ -85,11 +85,11 @@ async fn watch_assignments(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option
         let Ok(changes) = changes else { return Some(()) };
         for change in changes {
             match change {
-                Change::Family { family: object_key, records, .. } => {
+                Change::Updated { key: object_key, records, .. } => {
                     let records: Vec<&Record> = records.iter().collect();
                     wake_if_needed(node, &object_key, &records);
                 }
-                Change::Gone { family: object_key, .. } => {
+                Change::Removed { key: object_key, .. } => {
                     node.actors.wake(&object_key);
                 }
                 Change::Entry { .. } => {}
@@ -114,7 +114,7 @@ fn relist_assignments(node: &Arc<Node>, state: &Snapshot) {
         wake_if_needed(node, &record.key, &state.object_records(record.key.as_str()));
     }
     // Also wake actors whose objects have left the selection meanwhile.
-    for object_key in node.actors.seated() {
+    for object_key in node.actors.active_keys() {
         node.actors.wake(&object_key);
     }
 }
@@ -204,7 +204,7 @@ fn vm_key_of_snapshot(state: &Snapshot, snapshot: &Object<VmSnapshot>) -> String
 
 /// Wakes the object's actor, or starts one.
 pub(crate) fn wake(node: &Arc<Node>, object_key: &Key) {
-    if node.actors.wake(object_key) || node.ending.is_cancelled() {
+    if node.actors.wake(object_key) || node.shutdown.is_cancelled() {
         return;
     }
     let Some(slot) = node.actors.acquire_slot(object_key) else {

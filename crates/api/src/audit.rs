@@ -71,7 +71,7 @@ pub fn append(
     let project = request.project.map(|project| project.meta.uid);
     let object_key = key::prefix_of(audited.kind, audited.scope, project) + audited.name;
     let txn = &mut admitted.txn;
-    let before = request.at.get(&object_key).and_then(|record| Stored::read(record.value.get()));
+    let before = request.state.get(&object_key).and_then(|record| Stored::read(record.value.get()));
     let written = txn.puts.iter().rev().find(|put| put.key.as_str() == object_key);
     let deleted = txn.deletes.iter().any(|key| key.as_str() == object_key);
     let after = match written {

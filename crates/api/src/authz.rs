@@ -43,7 +43,7 @@ pub fn caller_permissions(state: &Snapshot, caller: &Caller) -> Option<UserPermi
         None => granted,
         Some(TokenLimits { role, project }) => {
             let project = project.as_ref().map(ProjectName::as_str);
-            granted.narrowed(state, role.as_ref().map(Name::as_str), project)
+            granted.restricted_to(state, role.as_ref().map(Name::as_str), project)
         }
     })
 }
@@ -56,8 +56,8 @@ pub fn limits(caller: &Caller) -> Option<&TokenLimits> {
     }
 }
 
-/// Authorizes an operation and applies rate limits. `requirement` is `None` for an operation that no table
-/// lists, which only unrestricted callers may use.
+/// Authorizes an operation and applies rate limits. `requirement` is `None` for an operation
+/// that no table lists, which only unrestricted callers may use.
 pub fn authorize(
     api: &Api,
     caller: &Caller,
@@ -65,7 +65,7 @@ pub fn authorize(
     project: Option<&str>,
 ) -> ApiResult<()> {
     let decision = check_requirement(api, caller, requirement, project);
-    let in_project = decision.is_ok() && matches!(requirement, Some(Requirement::In(_)));
+    let in_project = decision.is_ok() && matches!(requirement, Some(Requirement::InProject(_)));
     rate_limit::of_caller(api, caller, project.filter(|_| in_project))?;
     decision
 }
@@ -81,8 +81,8 @@ fn check_requirement(
     };
     let scope = project.map_or(AccessScope::System, AccessScope::Project);
     match requirement {
-        Some(Requirement::Nothing) => Ok(()),
-        Some(Requirement::In(permission)) => {
+        Some(Requirement::Authenticated) => Ok(()),
+        Some(Requirement::InProject(permission)) => {
             require_permission(caller, &permissions, permission, scope)
         }
         Some(Requirement::System(permission)) => {
@@ -93,12 +93,13 @@ fn check_requirement(
 }
 
 /// Returns "not found" unless the caller has some permission in the project.
-pub fn enter(state: &Snapshot, caller: &Caller, project: &str) -> ApiResult<()> {
+pub fn require_project_visible(state: &Snapshot, caller: &Caller, project: &str) -> ApiResult<()> {
     let scope = AccessScope::Project(project);
-    if caller_permissions(state, caller).is_none_or(|permissions| permissions.know(scope)) {
+    if caller_permissions(state, caller).is_none_or(|permissions| permissions.can_see_scope(scope))
+    {
         return Ok(());
     }
-    audit::denied(caller, &format!("to look into {scope:?}"));
+    audit::denied(caller, &format!("access to {scope:?}"));
     scope_not_found(scope).map_or(Ok(()), Err)
 }
 
@@ -109,11 +110,11 @@ pub(crate) fn require_permission(
     permission: Permission,
     scope: AccessScope<'_>,
 ) -> ApiResult<()> {
-    let granted = permissions.at(scope);
+    let granted = permissions.in_scope(scope);
     if granted.has(permission) {
         return Ok(());
     }
-    if !permissions.know(scope)
+    if !permissions.can_see_scope(scope)
         && let Some(error) = scope_not_found(scope)
     {
         audit::denied(caller, &format!("{permission} in {scope:?}"));
@@ -146,7 +147,7 @@ fn scope_not_found(scope: AccessScope<'_>) -> Option<ApiError> {
 }
 
 /// Returns when the caller's permissions change.
-pub async fn changed(api: &Api, caller: &Caller) {
+pub async fn permissions_changed(api: &Api, caller: &Caller) {
     let mut state = api.store.snapshot();
     let Some(before) = caller_permissions(&state, caller) else {
         return std::future::pending().await;

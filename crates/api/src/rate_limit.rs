@@ -80,8 +80,9 @@ pub(crate) fn of_caller(api: &Api, caller: &Caller, project: Option<&str>) -> Ap
     let mut limits = vec![(LimitKey::Token(token.uid), rates.token)];
     limits.extend(user.map(|user| (LimitKey::User(user.uid), rates.user)));
     for subject in subjects.into_iter().flatten() {
-        limits
-            .extend(quota::requests(&state, &subject).map(|rate| (LimitKey::Quota(subject), rate)));
+        limits.extend(
+            quota::rate_limit(&state, &subject).map(|rate| (LimitKey::Quota(subject), rate)),
+        );
     }
     api.limiter.take(&limits, Instant::now())
 }

@@ -38,7 +38,8 @@ pub async fn perform(
         return links::invite(api, caller, target, reset).await;
     }
     // Tasks are project-scoped, even those for cluster-scoped objects.
-    let task_project = (verb.answer == route_table::VerbResponse::Task).then_some(project::DEFAULT);
+    let task_project =
+        (verb.response == route_table::VerbResponse::Task).then_some(project::DEFAULT);
     let project = target.project.or(task_project);
     let audited =
         AuditedAction { kind: row.kind, scope: row.scope, verb: verb.name, name: target.name };
@@ -46,7 +47,7 @@ pub async fn perform(
         Ok((command.admit(request, target.name)?, ()))
     })
     .await?;
-    match (verb.answer, task) {
+    match (verb.response, task) {
         (route_table::VerbResponse::Task, Some(task)) => {
             objects::task(api, project, &task.to_string())
         }
@@ -127,26 +128,26 @@ impl VerbCommand {
         let scope = request.project.map(|project| project.meta.uid);
         match self {
             Self::Vm(verb) => {
-                let vm = object::expect::<Vm>(request.at, scope, name)?;
+                let vm = object::expect::<Vm>(request.state, scope, name)?;
                 Ok(verb(request, &vm)?)
             }
             Self::Node(verb) => {
-                let node = object::expect::<Node>(request.at, None, name)?;
+                let node = object::expect::<Node>(request.state, None, name)?;
                 Ok(verb(request, &node)?)
             }
             Self::Member(verb) => {
-                let member = object::expect::<Member>(request.at, None, name)?;
+                let member = object::expect::<Member>(request.state, None, name)?;
                 Ok(verb(request, &member)?)
             }
             Self::UnlockUser => {
-                let user = object::expect::<User>(request.at, None, name)?;
+                let user = object::expect::<User>(request.state, None, name)?;
                 Ok(user::account::unlock(request, &user)?)
             }
             Self::ResetPassword(_) => {
                 Err(Error::internal("reset-password is handled separately").into())
             }
             Self::CancelTask => {
-                let target = object::expect::<Task>(request.at, scope, name)?;
+                let target = object::expect::<Task>(request.state, scope, name)?;
                 Ok(task::cancel(request, &target)?)
             }
         }

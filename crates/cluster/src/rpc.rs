@@ -183,7 +183,7 @@ impl ReplicaRpcHandler {
             let state = store.snapshot();
             let mut fresh_uid = identity::fresh_uid;
             let mut request = AdmissionRequest {
-                at: &state,
+                state: &state,
                 now: clock::now(),
                 actor: "join token",
                 owner: "join token",

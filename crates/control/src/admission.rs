@@ -20,7 +20,7 @@ use crate::tenancy::quota;
 
 /// The context of a request that is being admitted.
 pub struct Request<'a> {
-    pub at: &'a Snapshot,
+    pub state: &'a Snapshot,
     pub now: Time,
     /// The caller, as shown in events.
     pub actor: &'a str,
@@ -120,11 +120,11 @@ pub(crate) struct ProjectRef {
 
 impl ProjectRef {
     /// The project of a project-scoped object.
-    pub fn of<K: Kind>(at: &Snapshot, object: &Object<K>) -> Result<Self> {
+    pub fn of<K: Kind>(state: &Snapshot, object: &Object<K>) -> Result<Self> {
         let missing =
             || Error::internal(format!("{} has no project", display_ref(&object.reference())));
         let name = object.meta.project.clone().ok_or_else(missing)?;
-        let project = object::expect::<Project>(at, None, name.as_str())?;
+        let project = object::expect::<Project>(state, None, name.as_str())?;
         Ok(Self { uid: project.meta.uid, name })
     }
 }
@@ -132,22 +132,22 @@ impl ProjectRef {
 impl<'a> Request<'a> {
     /// A request made by a controller, which uses the same admission as users. Controllers have no
     /// secrets to encrypt.
-    pub(crate) fn by(
+    pub(crate) fn for_controller(
         actor: &'a str,
-        at: &'a Snapshot,
+        state: &'a Snapshot,
         now: Time,
         project: &'a Object<Project>,
         fresh_uid: &'a mut (dyn FnMut() -> Uuid + Send),
     ) -> Self {
         let seal = &|secret: &Secret| Ok(secret.clone());
         let published = Published::default();
-        Self { at, now, actor, owner: actor, fresh_uid, seal, project: Some(project), published }
+        Self { state, now, actor, owner: actor, fresh_uid, seal, project: Some(project), published }
     }
 }
 
 impl Request<'_> {
     /// The project of the request.
-    pub(crate) fn home(&self) -> Result<ProjectRef> {
+    pub(crate) fn project_ref(&self) -> Result<ProjectRef> {
         let project = self.project.ok_or_else(|| Error::internal("the request has no project"))?;
         Ok(ProjectRef { uid: project.meta.uid, name: ProjectName::new(project.name())? })
     }
@@ -165,22 +165,22 @@ impl Request<'_> {
     /// is too old for the kind.
     pub(crate) fn new_meta<K: Kind>(&mut self, txn: &mut Txn, draft: DraftMeta) -> Result<Meta> {
         if let Since::Version(required, feature) = hooks(K::DESCRIPTOR.id).since {
-            version::require(self.at, required, feature)?;
+            version::require(self.state, required, feature)?;
         }
         check_name::<K>(&draft.name)?;
         let project = match K::SCOPE {
-            novacron_model::Scope::Project => Some(self.home()?.name),
+            novacron_model::Scope::Project => Some(self.project_ref()?.name),
             novacron_model::Scope::Cluster => None,
         };
         let object_key = key::object::<K>(self.scope::<K>(), &draft.name);
-        if self.at.get(&object_key).is_some() {
+        if self.state.get(&object_key).is_some() {
             let kind = key::display_kind(K::KIND);
             return Err(Error::conflict(format!("{kind} \"{}\" exists already", draft.name))
                 .at("meta.name"));
         }
         // Remove sections that were written after an earlier object of this name was deleted.
         txn.deletes.extend(
-            self.at.object_records(&object_key).into_iter().map(|record| record.key.clone()),
+            self.state.object_records(&object_key).into_iter().map(|record| record.key.clone()),
         );
         if let (Some(_), Some(owner)) = (&project, self.project) {
             require_unchanged(txn, None, owner);
@@ -197,7 +197,7 @@ impl Request<'_> {
             labels: draft.labels,
             annotations: draft.annotations,
         };
-        check_notes(&meta)?;
+        check_labels_and_annotations(&meta)?;
         Ok(meta)
     }
 
@@ -226,7 +226,7 @@ impl Request<'_> {
         Err(Error::invalid(field, message))
     }
 
-    pub(crate) fn note(
+    pub(crate) fn record_event(
         &self,
         txn: &mut Txn,
         kind: &str,
@@ -249,7 +249,7 @@ impl Request<'_> {
         index.extend(with_project_row::<K>(self.scope::<K>(), rows));
         object::create(txn, self.scope::<K>(), object, index)?;
         let subject = object.reference();
-        self.note(
+        self.record_event(
             txn,
             &format!("{}.created", K::KIND),
             &subject,
@@ -267,13 +267,13 @@ impl Request<'_> {
         rows: Option<Vec<Row>>,
     ) -> Result<()> {
         check_identity(old, new)?;
-        check_notes(&new.meta)?;
+        check_labels_and_annotations(&new.meta)?;
         if old.meta == new.meta && old.spec == new.spec {
             return Ok(());
         }
-        rewrite(txn, self.at, self.scope::<K>(), old, new, rows)?;
+        rewrite(txn, self.state, self.scope::<K>(), old, new, rows)?;
         let subject = old.reference();
-        self.note(
+        self.record_event(
             txn,
             &format!("{}.updated", K::KIND),
             &subject,
@@ -284,9 +284,9 @@ impl Request<'_> {
     /// Removes an object that needs no cleanup.
     pub(crate) fn remove<K: Kind>(&self, txn: &mut Txn, old: &Object<K>) -> Result<()> {
         txn.frees = true;
-        object::remove(txn, self.at, self.scope::<K>(), old);
+        object::remove(txn, self.state, self.scope::<K>(), old);
         let subject = old.reference();
-        self.note(
+        self.record_event(
             txn,
             &format!("{}.deleted", K::KIND),
             &subject,
@@ -299,7 +299,7 @@ impl Request<'_> {
 /// them.
 pub(crate) fn rewrite<K: Kind>(
     txn: &mut Txn,
-    at: &Snapshot,
+    state: &Snapshot,
     scope: Option<Uuid>,
     old: &Object<K>,
     new: &Object<K>,
@@ -308,20 +308,20 @@ pub(crate) fn rewrite<K: Kind>(
     let mut index = object::label_rows(&new.meta);
     let label = key::label_index("");
     let existing = || {
-        let record = at.get(&key::object::<K>(scope, old.name()));
+        let record = state.get(&key::object::<K>(scope, old.name()));
         let rows = record.map(|record| record.index.to_vec()).unwrap_or_default();
         rows.into_iter().filter(|(name, _)| !name.starts_with(&label)).collect()
     };
     index.extend(rows.map_or_else(existing, |rows| with_project_row::<K>(scope, rows)));
-    object::update(txn, at, scope, old, new, index)
+    object::update(txn, state, scope, old, new, index)
 }
 
 /// Adds the row that blocks project deletion, if the kind's descriptor asks for it.
 fn with_project_row<K: Kind>(scope: Option<Uuid>, mut rows: Vec<Row>) -> Vec<Row> {
     if let (ProjectDeletion::Blocks, Some(project)) = (K::DESCRIPTOR.project_deletion, scope) {
-        let project_row = row(index::PROJECT, &project);
-        if !rows.contains(&project_row) {
-            rows.push(project_row);
+        let blocker = row(index::PROJECT, &project);
+        if !rows.contains(&blocker) {
+            rows.push(blocker);
         }
     }
     rows
@@ -337,20 +337,20 @@ pub(crate) fn require_unchanged<K: Kind>(txn: &mut Txn, scope: Option<Uuid>, obj
 }
 
 /// Adds the precondition that a record is unchanged since the snapshot, or still absent.
-pub(crate) fn require_unchanged_record(txn: &mut Txn, at: &Snapshot, key: &str) {
-    txn.preconditions.push(match at.get(key) {
+pub(crate) fn require_unchanged_record(txn: &mut Txn, state: &Snapshot, key: &str) {
+    txn.preconditions.push(match state.get(key) {
         Some(record) => Precondition::At(record.key.clone(), record.revision),
         None => Precondition::Absent(Key::new(key)),
     });
 }
 
 /// The index row that blocks the deletion of an object's project.
-pub(crate) fn kept_by_project(project: &ProjectRef) -> Row {
+pub(crate) fn project_row(project: &ProjectRef) -> Row {
     row(index::PROJECT, &project.uid)
 }
 
 /// Rejects changes to an object that is being deleted.
-pub(crate) fn check_alive<K: Kind>(object: &Object<K>) -> Result<()> {
+pub(crate) fn check_not_deleting<K: Kind>(object: &Object<K>) -> Result<()> {
     if object.meta.deleting.is_some() {
         return Err(Error::conflict(format!(
             "{} is being deleted",
@@ -385,7 +385,7 @@ pub(crate) fn immutable_field(field: &str) -> Error {
 const SECRET_BYTES_MAX: usize = 1024;
 const ANNOTATIONS_BYTES_MAX: usize = 64 << 10;
 
-pub(crate) fn check_notes(meta: &Meta) -> Result<()> {
+pub(crate) fn check_labels_and_annotations(meta: &Meta) -> Result<()> {
     check_labels(&meta.labels)?;
     let bytes: usize = meta.annotations.iter().map(|(key, text)| key.len() + text.len()).sum();
     if bytes > ANNOTATIONS_BYTES_MAX {
@@ -398,7 +398,7 @@ pub(crate) fn check_notes(meta: &Meta) -> Result<()> {
 }
 
 /// Formats the objects that block a request: `VM "a", volume "b" and 3 more`.
-pub(crate) fn named(keys: &[Key]) -> String {
+pub(crate) fn display_keys(keys: &[Key]) -> String {
     const SHOWN: usize = 5;
     let name = |object_key: &Key| {
         let mut parts = object_key.as_str().splitn(3, '/');
@@ -420,7 +420,7 @@ pub fn commit_error(error: &CommitError) -> Error {
             Error::new(Code::PreconditionFailed, "the request conflicted with a concurrent change")
                 .hint("try again")
         }
-        CommitError::Limit { name, limit, .. } => quota::refusal(name, *limit)
+        CommitError::Limit { name, limit, .. } => quota::limit_error(name, *limit)
             .unwrap_or_else(|| crate::compute::capacity::exhausted(name)),
         CommitError::StorageFull => {
             Error::new(Code::StorageFull, "the store's disk is full; only deletions are accepted")

@@ -70,4 +70,4 @@ pub mod tenancy;
 pub use admission::{Admitted, DeleteOptions, Request, Resource, commit_error};
 pub use cluster::bootstrap::bootstrap;
 pub use plan::Plan;
-pub use planners::{Planners, audit, object_keys, plan_all, related};
+pub use planners::{Planners, audit, object_keys, plan_object, related};

@@ -5,7 +5,7 @@ use novacron_model::{Error, Network, Object, Result, network};
 use novacron_store::{Precondition, Txn};
 
 use crate::admission::{
-    Admitted, DeleteOptions, Request, Resource, immutable_field, kept_by_project, named,
+    Admitted, DeleteOptions, Request, Resource, display_keys, immutable_field, project_row,
 };
 use crate::index::{self, row};
 
@@ -16,7 +16,7 @@ impl Resource for Network {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let network =
             Object::<Self> { meta, spec: draft.spec, status: network::NetworkStatus::default() };
-        request.put_new(&mut txn, &network, vec![kept_by_project(&request.home()?)])?;
+        request.put_new(&mut txn, &network, vec![project_row(&request.project_ref()?)])?;
         Ok(Admitted::done(txn))
     }
 
@@ -40,9 +40,9 @@ impl Resource for Network {
         if name == network::DEFAULT {
             return Err(Error::conflict(format!("built-in network \"{name}\" cannot be deleted")));
         }
-        let users = request.at.indexed(index::NETWORK, &old.meta.uid.to_string(), "");
+        let users = request.state.indexed(index::NETWORK, &old.meta.uid.to_string(), "");
         if !users.is_empty() {
-            let list = named(&users);
+            let list = display_keys(&users);
             return Err(Error::conflict(format!("network \"{name}\" is used by {list}"))
                 .hint("delete them or move their NICs first"));
         }

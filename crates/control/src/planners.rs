@@ -40,14 +40,14 @@ impl Planners {
     /// Returns a plan for each object. If one is rejected, reconcile all of them again: the other
     /// plans, even idle ones, may have depended on it.
     pub fn round(&mut self, state: &Snapshot, keys: &[Key], now: Time) -> Vec<Plan> {
-        self.node_cache.turn();
+        self.node_cache.start_round();
         keys.iter().map(|object_key| plan(state, object_key, now, &mut self.node_cache)).collect()
     }
 }
 
 /// Reconciles one object once. Repeatedly committing the plan and reconciling again converges to a
 /// plan without a transaction.
-pub fn plan_all(state: &Snapshot, object_key: &Key, now: Time) -> Plan {
+pub fn plan_object(state: &Snapshot, object_key: &Key, now: Time) -> Plan {
     plan(state, object_key, now, &mut NodeCache::default())
 }
 

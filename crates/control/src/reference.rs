@@ -48,17 +48,17 @@ pub(crate) fn image(
 }
 
 /// An image that is ready, or is being imported from the catalogue; its users then wait for it.
-pub(crate) fn image_to_come(
+pub(crate) fn ready_or_pending_image(
     request: &Request<'_>,
     txn: &mut Txn,
     project: &ProjectRef,
     name: &ImageName,
     field: &str,
 ) -> Result<Object<Image>> {
-    if let Some(imported) = request.published.brought(name.as_str()) {
+    if let Some(imported) = request.published.imported(name.as_str()) {
         return Ok(imported.clone());
     }
-    let image: Object<Image> = find(request.at, txn, Some(project.uid), name.as_str(), field)?;
+    let image: Object<Image> = find(request.state, txn, Some(project.uid), name.as_str(), field)?;
     let from_catalogue = matches!(image.spec.source, ImageSource::Catalogue(_));
     if !(from_catalogue && pending_image::is_awaited(&image)) {
         check_ready(&image, field)?;

@@ -86,7 +86,7 @@ pub(crate) fn create(
     spec: TaskSpec,
     watched: impl Iterator<Item = String>,
 ) -> Result<Uuid> {
-    let project = request.home()?;
+    let project = request.project_ref()?;
     let uid = (request.fresh_uid)();
     let meta = Meta {
         name: uid.to_string(),
@@ -106,7 +106,7 @@ pub(crate) fn create(
     let task_key = key::object::<Task>(Some(project.uid), task.name());
     let mut rows = vec![row(index::TASK, OPEN)];
     rows.extend(watched.map(|task_key| row(index::WAITS_ON, &task_key)));
-    object::put_section(txn, request.at, &task_key, OPEN, &true, rows)?;
+    object::put_section(txn, request.state, &task_key, OPEN, &true, rows)?;
     Ok(uid)
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn find_or_begin<K: Kind>(
     target: &Object<K>,
     action: Action,
 ) -> Result<Admitted> {
-    if let Some(task) = open_for(request.at, request.home()?.uid, target, action) {
+    if let Some(task) = open_for(request.state, request.project_ref()?.uid, target, action) {
         return Ok(Admitted::task(Txn::new(), task));
     }
     let mut txn = Txn { frees: true, ..Txn::new() };
@@ -148,9 +148,9 @@ impl Resource for Task {
             let message = format!("task {} is still running", old.name());
             return Err(Error::conflict(message).hint("cancel it, or wait for it to finish"));
         }
-        let project = request.home()?;
+        let project = request.project_ref()?;
         let mut txn = Txn { frees: true, ..Txn::new() };
-        object::remove(&mut txn, request.at, Some(project.uid), old);
+        object::remove(&mut txn, request.state, Some(project.uid), old);
         txn.counters.push(prune::count(project.uid, -1));
         Ok(Admitted::done(txn))
     }

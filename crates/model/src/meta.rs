@@ -33,11 +33,11 @@ pub enum NameRule {
     Uid,
     /// `LABEL`, or `USER.LABEL` for an object that a user created, so that names do not leak
     /// between users.
-    Kept,
+    PerUser,
     /// `LABEL` in the default organization, `ORGANIZATION:LABEL` in others.
     Project,
     /// The subject of a quota: `system`, or a kind and name such as `project.team`.
-    Holder,
+    QuotaSubject,
 }
 
 /// A resource. One declaration feeds store keys, REST paths, GraphQL fields and CLI nouns.
@@ -162,11 +162,11 @@ pub fn check_name<K: Kind>(name: &str) -> Result<()> {
         NameRule::Uid => Uuid::parse_str(name)
             .map(drop)
             .map_err(|_| Error::invalid("meta.name", format!("\"{name}\" is not a uid"))),
-        NameRule::Kept => {
+        NameRule::PerUser => {
             let (user, label) = name.split_once('.').unwrap_or((name, name));
             Name::new(user).and(Name::new(label)).map(drop)
         }
         NameRule::Project => ProjectName::new(name).map(drop),
-        NameRule::Holder => name.parse::<QuotaSubject>().map(drop),
+        NameRule::QuotaSubject => name.parse::<QuotaSubject>().map(drop),
     }
 }

@@ -17,7 +17,7 @@ use novacron_store::{Snapshot, object};
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use crate::assignments::placed_here;
+use crate::assignments::select_assigned;
 use crate::compute::vm::observe;
 use crate::node::Node;
 
@@ -33,7 +33,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     let mut known = HashMap::new();
     loop {
         let state = node.store.snapshot();
-        let mut placed = node.store.watch(placed_here(&node), state.revision());
+        let mut placed = node.store.watch(select_assigned(&node), state.revision());
         apply_affinities(&node, &state, affinity, &mut known).await;
         tokio::select! {
             () = node.shutdown.cancelled() => return,

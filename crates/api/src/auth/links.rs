@@ -19,7 +19,7 @@ const SIGN_IN_LIFETIME: Seconds = Seconds(5 * 60);
 
 /// Creates a one-time link that signs a browser in as the caller.
 pub async fn sign_in(api: &Api, caller: &Caller) -> ApiResult<SignInLink> {
-    visibility::refuse_limited(caller)?;
+    visibility::reject_restricted_token(caller)?;
     if let (Some(_), Credential::Token(token)) = (&caller.user, &caller.credential)
         && token.purpose == TokenPurpose::Api
     {
@@ -63,7 +63,7 @@ pub async fn invite(
     reset: &ResetPassword,
 ) -> ApiResult<RenderedObject> {
     // Otherwise a stolen token or session could take over the account and bypass its second factor.
-    visibility::refuse_limited(caller)?;
+    visibility::reject_restricted_token(caller)?;
     if caller.user.as_ref().is_some_and(|user| user.name.as_str() == target.name) {
         let error = Error::new(Code::Denied, "only another administrator can reset your password");
         return Err(error.hint("change it with `novacron account password`").into());

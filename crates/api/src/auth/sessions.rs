@@ -38,7 +38,7 @@ pub fn describe(api: &Api, caller: &Caller) -> Session {
     let state = api.store.snapshot();
     let permissions = crate::authz::caller_permissions(&state, caller);
     let system =
-        permissions.is_none_or(|permissions| !permissions.at(AccessScope::System).is_none());
+        permissions.is_none_or(|permissions| !permissions.in_scope(AccessScope::System).is_none());
     let account = caller.user.as_ref().and_then(|user| {
         let found = object::get::<User>(&state, None, user.name.as_str()).ok()??;
         let factor = Credentials::of(&state, &found).ok()?.second_factor;

@@ -34,7 +34,7 @@ pub async fn ended(api: Arc<Api>, caller: Caller) -> Ended {
     tokio::select! {
         () = api.closing.cancelled() => Ended::Closing,
         () = expired(token) => Ended::Expired,
-        () = authz::changed(&api, &caller), if api.config.upstream.is_none() => Ended::Changed,
+        () = authz::permissions_changed(&api, &caller), if api.config.upstream.is_none() => Ended::Changed,
         // A worker has no tokens; the member that forwarded the request watches for revocation.
         () = revoked(&api, token), if api.config.upstream.is_none() => Ended::Revoked,
     }

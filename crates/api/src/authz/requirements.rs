@@ -19,9 +19,9 @@ use crate::route_table::{self, Row};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Requirement {
     /// Authentication only. Visibility and changes are then checked per object.
-    Nothing,
+    Authenticated,
     /// A permission in the named project, or system-wide if no project is named.
-    In(Permission),
+    InProject(Permission),
     System(Permission),
 }
 
@@ -111,7 +111,7 @@ pub fn of_route(method: &Method, route: &str) -> Option<Requirement> {
     // HEAD needs the same permission as GET.
     let method = if method == Method::HEAD { &Method::GET } else { method };
     let known = all().routes.get(&format!("{method} {route}")).copied();
-    known.or_else(|| CATCH_ALL_ROUTES.contains(&route).then_some(Requirement::Nothing))
+    known.or_else(|| CATCH_ALL_ROUTES.contains(&route).then_some(Requirement::Authenticated))
 }
 
 /// The requirement of a root field of a query, mutation or subscription.
@@ -131,8 +131,8 @@ fn all() -> &'static Requirements {
         }
         for (route, field, scope, permission) in EXTRA_CHECKS {
             let requirement = match scope {
-                Authenticated => Some(Requirement::Nothing),
-                InProject => find(permission).map(Requirement::In),
+                Authenticated => Some(Requirement::Authenticated),
+                InProject => find(permission).map(Requirement::InProject),
                 System => find(permission).map(Requirement::System),
             };
             requirements.add(route, field, requirement);
@@ -156,7 +156,8 @@ impl Requirements {
 
     fn add_history(&mut self, stream: &str) {
         let (reads, all) = (find("history:read"), format!("GET /v1/history/{stream}"));
-        let (in_project, system) = (reads.map(Requirement::In), reads.map(Requirement::System));
+        let (in_project, system) =
+            (reads.map(Requirement::InProject), reads.map(Requirement::System));
         self.add(
             &format!("GET /v1/projects/{{project}}/history/{stream}"),
             &format!("{stream}History"),
@@ -192,9 +193,9 @@ impl Requirements {
 pub(super) fn of_kind(row: &Row, verb: &str) -> Option<Requirement> {
     let permission = Permission::find(row.kind, verb)?;
     Some(match (row.scope, row.id.descriptor().visibility) {
-        (Scope::Project, _) => Requirement::In(permission),
-        (Scope::Cluster, Visibility::PerObject(_)) => Requirement::Nothing,
-        (Scope::Cluster, Visibility::Everyone) if verb == "read" => Requirement::Nothing,
+        (Scope::Project, _) => Requirement::InProject(permission),
+        (Scope::Cluster, Visibility::PerObject(_)) => Requirement::Authenticated,
+        (Scope::Cluster, Visibility::Everyone) if verb == "read" => Requirement::Authenticated,
         (
             Scope::Cluster,
             Visibility::Everyone | Visibility::ByPermission | Visibility::ByTarget,

@@ -24,7 +24,7 @@ use crate::route_table::Row;
 use crate::state::Api;
 
 /// The names of the tenant-owned kinds outside projects, which are authorized per object.
-pub(crate) static OF_TENANTS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+pub(crate) static PER_OBJECT_KINDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let per_object =
         |id: &KindId| matches!(id.descriptor().visibility, kind::Visibility::PerObject(_));
     KindId::all().filter(per_object).map(KindId::name).collect()
@@ -51,14 +51,16 @@ impl Visibility {
     }
 
     /// Whether the caller may read a kind at all. `project` is set for project-scoped kinds.
-    pub fn reads(&self, row: &Row, project: Option<&str>) -> bool {
+    pub fn can_read_kind(&self, row: &Row, project: Option<&str>) -> bool {
         let scope = project.map_or(AccessScope::System, AccessScope::Project);
         match of_kind(row, "read") {
             None => false,
-            Some(Requirement::Nothing) => true,
-            Some(Requirement::In(permission)) => self.permissions.at(scope).has(permission),
+            Some(Requirement::Authenticated) => true,
+            Some(Requirement::InProject(permission)) => {
+                self.permissions.in_scope(scope).has(permission)
+            }
             Some(Requirement::System(permission)) => {
-                self.permissions.at(AccessScope::System).has(permission)
+                self.permissions.in_scope(AccessScope::System).has(permission)
             }
         }
     }
@@ -72,7 +74,7 @@ impl Visibility {
     }
 
     /// Whether the caller can see an object. `json` is its spec record or the whole object.
-    pub fn sees(&self, state: &Snapshot, kind: &str, name: &str, json: &str) -> bool {
+    pub fn can_see(&self, state: &Snapshot, kind: &str, name: &str, json: &str) -> bool {
         let Some(id) = KindId::from_name(kind) else { return false };
         let tenant_kind = match id.descriptor().visibility {
             kind::Visibility::ByPermission | kind::Visibility::Everyone => return true,
@@ -88,7 +90,7 @@ impl Visibility {
         let readable =
             || self.owns(tenant_kind, name, &spec) || self.has_permission(kind, "read", scope);
         match tenant_kind {
-            TenantKind::Project | TenantKind::Organization => self.permissions.know(scope),
+            TenantKind::Project | TenantKind::Organization => self.permissions.can_see_scope(scope),
             TenantKind::User => readable() || self.shares_scope(state, name),
             TenantKind::Grant | TenantKind::Token => readable(),
         }
@@ -98,6 +100,12 @@ impl Visibility {
     pub fn redact(&self, kind: &str, mut object: RenderedObject) -> ApiResult<RenderedObject> {
         let id = KindId::from_name(kind);
         let id = id.ok_or_else(|| Error::internal(format!("there is no kind {kind}")))?;
+        if id == KindId::Pool && !self.has_permission(Volume::KIND, "read", AccessScope::System) {
+            // The total includes volumes that the caller cannot see.
+            let mut pool = object.value()?;
+            remove(&mut pool["status"], "provisioned");
+            object.json = to_json(&pool)?;
+        }
         let mut value;
         match id.descriptor().redaction {
             Redaction::None => return Ok(object),
@@ -157,11 +165,11 @@ impl Visibility {
     /// Whether the caller has all admin permissions in a scope.
     fn is_admin(&self, scope: AccessScope<'_>) -> bool {
         let all = Permissions::of_role("admin", scope.reach()).unwrap_or(Permissions::ALL);
-        self.permissions.at(scope).covers(all)
+        self.permissions.in_scope(scope).covers(all)
     }
 
     fn has_permission(&self, kind: &str, verb: &str, scope: AccessScope<'_>) -> bool {
-        let granted = self.permissions.at(scope);
+        let granted = self.permissions.in_scope(scope);
         Permission::find(kind, verb).is_some_and(|permission| granted.has(permission))
     }
 
@@ -238,7 +246,7 @@ pub fn authorize_object(
     let scope = resource::scope_uid(&state, target.project)?;
     let record = state.get(&format!("{}{}", row.ops.prefix(scope), target.name));
     let json = record.map(|record| record.value.get());
-    let json = json.filter(|json| visibility.sees(&state, row.kind, target.name, json));
+    let json = json.filter(|json| visibility.can_see(&state, row.kind, target.name, json));
     if record.is_some() && json.is_none() {
         audit::denied(caller, &format!("{}:{verb} on \"{}\"", row.kind, target.name));
     }
@@ -257,7 +265,7 @@ pub fn authorize_object(
     }
     let Some(user) = object::get::<User>(&state, None, target.name)? else { return Ok(()) };
     let user = UserRef { name: user.meta.name.parse()?, uid: user.meta.uid };
-    if visibility.permissions.cover(&UserPermissions::of(&state, &user)) {
+    if visibility.permissions.covers(&UserPermissions::of(&state, &user)) {
         return Ok(());
     }
     Err(escalation_error(caller, &format!("user \"{}\" has", user.name)))
@@ -332,9 +340,9 @@ fn authorize_grant(
     let state = api.store.snapshot();
     let role = spec["role"].as_str().unwrap_or_default();
     let role_permissions: Option<Permissions> = permissions_of(&state, role, scope.reach());
-    if role_permissions
-        .is_some_and(|role_permissions| !visibility.permissions.at(scope).covers(role_permissions))
-    {
+    if role_permissions.is_some_and(|role_permissions| {
+        !visibility.permissions.in_scope(scope).covers(role_permissions)
+    }) {
         return Err(escalation_error(caller, &format!("role \"{role}\" gives")));
     }
     require_visible_user(&state, visibility, spec)
@@ -344,12 +352,13 @@ fn authorize_grant(
 fn require_visible_user(state: &Snapshot, visibility: &Visibility, spec: &Value) -> ApiResult<()> {
     let name = spec["user"]["name"].as_str().unwrap_or_default();
     let record = state.get(&key::object::<User>(None, name));
-    let visible = record.is_some_and(|it| visibility.sees(state, User::KIND, name, it.value.get()));
+    let visible =
+        record.is_some_and(|it| visibility.can_see(state, User::KIND, name, it.value.get()));
     if visible { Ok(()) } else { Err(user::unknown(name).into()) }
 }
 
 /// Prevents a restricted token from issuing credentials, which could have more permissions.
-pub fn refuse_limited(caller: &Caller) -> ApiResult<()> {
+pub fn reject_restricted_token(caller: &Caller) -> ApiResult<()> {
     if limits(caller).is_none() {
         return Ok(());
     }
@@ -369,10 +378,10 @@ fn authorize_token(
     visibility: &Visibility,
     spec: &Value,
 ) -> ApiResult<()> {
-    refuse_limited(caller)?;
+    reject_restricted_token(caller)?;
     let project = spec["project"].as_str().map(AccessScope::Project);
     if let Some(error) =
-        project.filter(|it| !visibility.permissions.know(*it)).and_then(scope_not_found)
+        project.filter(|it| !visibility.permissions.can_see_scope(*it)).and_then(scope_not_found)
     {
         return Err(error);
     }
@@ -398,7 +407,7 @@ fn authorize_token(
 }
 
 fn escalation_error(caller: &Caller, subject: &str) -> ApiError {
-    audit::denied(caller, &format!("to give more than he has: {subject}"));
+    audit::denied(caller, &format!("privilege escalation: {subject}"));
     Error::new(Code::Denied, format!("{subject} more permissions than you have"))
         .hint("ask an administrator who has these permissions")
         .into()

@@ -151,7 +151,7 @@ fn delete(row: Row) -> Field {
 
 fn verb(row: Row, verb: &'static Verb, components: Components) -> Field {
     let object = object_name(row.kind);
-    let result_type = match verb.answer {
+    let result_type = match verb.response {
         VerbResponse::Task => object_name(Task::KIND),
         VerbResponse::Object => object.clone(),
         VerbResponse::Link => "SignInLink".to_owned(),

@@ -180,7 +180,7 @@ fn verb(row: &Row, verb: &Verb) -> Operation {
     if let Some(body) = verb.body {
         operation = operation.json_body(body.required, &(body.name)());
     }
-    let operation = match verb.answer {
+    let operation = match verb.response {
         VerbResponse::Task => {
             operation.json_response(202, "The task that runs the operation.", "Task")
         }

@@ -230,9 +230,9 @@ fn draft_meta(row: &Row) -> &'static str {
     match row.names {
         NameRule::Owned => "OwnedDraftMeta",
         NameRule::Project => "ProjectDraftMeta",
-        NameRule::Holder => "QuotaDraftMeta",
+        NameRule::QuotaSubject => "QuotaDraftMeta",
         NameRule::Uid => "UnnamedDraftMeta",
-        NameRule::Label | NameRule::Kept => "DraftMeta",
+        NameRule::Label | NameRule::PerUser => "DraftMeta",
     }
 }
 

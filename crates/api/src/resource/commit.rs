@@ -62,7 +62,7 @@ fn run_admission<T>(
     let now = entropy::now();
     let owner = caller.user.as_ref().map_or(&*caller.actor, |user| user.name.as_str());
     let mut request = Request {
-        at: &state,
+        state: &state,
         now,
         actor: &caller.actor,
         owner,

@@ -109,7 +109,7 @@ pub fn page(
     let sees = |spec_record: &Record| {
         let name = spec_record.key.as_str().rsplit('/').next().unwrap_or_default();
         visibility.as_ref().is_none_or(|visibility| {
-            visibility.sees(&state, row.kind, name, spec_record.value.get())
+            visibility.can_see(&state, row.kind, name, spec_record.value.get())
         })
     };
     let scope = super::scope_uid(&state, project)?;

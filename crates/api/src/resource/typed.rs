@@ -152,7 +152,7 @@ pub async fn create_from<K: Resource>(
     let audited = AuditedAction::on::<K>("create", &name);
     let (earlier, task) = commit::admitted(api, caller, audited, project, |request| {
         if let Some(claim) = &idempotency
-            && let Some(earlier) = idempotency::earlier(request.at, claim, request.now)?
+            && let Some(earlier) = idempotency::earlier(request.state, claim, request.now)?
         {
             return Ok((commit::nothing(), Some(earlier)));
         }
@@ -161,7 +161,7 @@ pub async fn create_from<K: Resource>(
             let scope = request.project.map(|project| project.meta.uid);
             let object_key = key::object::<K>(scope, &name);
             let record = idempotency::record(claim, &object_key, &admitted, request.now);
-            idempotency::remember(request.at, claim, &record, &mut admitted.txn)?;
+            idempotency::remember(request.state, claim, &record, &mut admitted.txn)?;
         }
         Ok((admitted, None))
     })
@@ -178,7 +178,7 @@ pub async fn create_from<K: Resource>(
 
 fn expect<K: Resource>(request: &Request<'_>, name: &str) -> ApiResult<Object<K>> {
     let scope = request.project.map(|project| project.meta.uid);
-    Ok(object::expect::<K>(request.at, scope, name)?)
+    Ok(object::expect::<K>(request.state, scope, name)?)
 }
 
 fn render<K: Resource>(

@@ -129,13 +129,13 @@ pub async fn verb(
     };
     let (api, caller) = (&call.api, &call.caller);
     let rendered = verbs::perform(api, caller, &row, verb, call.target(), body).await?;
-    let status = match verb.answer {
+    let status = match verb.response {
         VerbAnswer::Task => StatusCode::ACCEPTED,
         VerbAnswer::Object => StatusCode::OK,
         VerbAnswer::Link => StatusCode::CREATED,
     };
     let mut response = object(status, &rendered);
-    if verb.answer == VerbAnswer::Link {
+    if verb.response == VerbAnswer::Link {
         let private = HeaderValue::from_static("no-store");
         response.headers_mut().insert(header::CACHE_CONTROL, private);
     }

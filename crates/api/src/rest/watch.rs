@@ -21,7 +21,7 @@ pub async fn watch(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["project", "kinds", "from"])?;
     let project = params.text("project").unwrap_or(project::DEFAULT).to_owned();
     let state = call.api.store.snapshot();
-    authz::enter(&state, &call.caller, &project)?;
+    authz::require_project_visible(&state, &call.caller, &project)?;
     resource::project_uid(&state, &project)?;
     let (rows, events) = kinds(params.text("kinds"))?;
     let from = resume(&call, &params)?;

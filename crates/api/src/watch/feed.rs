@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::listing::Listing;
 use super::{FeedItem, Notice};
 use crate::auth::Caller;
-use crate::authz::visibility::{OF_TENANTS, Visibility};
+use crate::authz::visibility::{PER_OBJECT_KINDS, Visibility};
 use crate::problem::ApiResult;
 use crate::resource::{self, RenderedObject, list};
 use crate::rest::events;
@@ -90,7 +90,7 @@ impl Feed {
         // A revision that is still ahead means that the store was recreated. Tenant-owned kinds
         // cannot resume either: it is unknown who could see an object that has since been deleted.
         let is_tenant_owned =
-            |part: &Part| visibility.is_some() && OF_TENANTS.contains(&part.row.kind);
+            |part: &Part| visibility.is_some() && PER_OBJECT_KINDS.contains(&part.row.kind);
         let must_relist = parts.iter().any(is_tenant_owned);
         let from = wanted.from.filter(|from| *from <= state.revision() && !must_relist);
         let start = from.unwrap_or(state.revision());
@@ -259,14 +259,15 @@ impl Feed {
     fn visible_object(&self, row: &Row, rendered: RenderedObject) -> Option<RenderedObject> {
         let Some(visibility) = &self.visibility else { return Some(rendered) };
         let state = self.api.store.snapshot();
-        let visible = visibility.sees(&state, row.kind, &rendered.meta.name, rendered.json.get());
+        let visible =
+            visibility.can_see(&state, row.kind, &rendered.meta.name, rendered.json.get());
         visible.then(|| visibility.redact(row.kind, rendered).ok()).flatten()
     }
 
     fn queue_removal(&mut self, object_key: &str, id: Option<Revision>) {
         let Some(part) = self.part_of(object_key) else { return };
         let uid = self.known.remove(object_key);
-        let concerned = uid.is_some() || !OF_TENANTS.contains(&self.parts[part].row.kind);
+        let concerned = uid.is_some() || !PER_OBJECT_KINDS.contains(&self.parts[part].row.kind);
         if self.visibility.is_some() && !concerned {
             return;
         }
@@ -308,7 +309,7 @@ impl Feed {
 /// Removes the kinds and events that the caller may not read.
 fn narrowed(mut wanted: FeedSpec, visibility: &Visibility) -> FeedSpec {
     let project = wanted.project.as_deref();
-    wanted.rows.retain(|row| visibility.reads(row, project));
+    wanted.rows.retain(|row| visibility.can_read_kind(row, project));
     wanted.events = wanted.events.and_then(|filter| visibility.can_see_event(filter));
     wanted
 }

@@ -65,11 +65,11 @@ fn every_operation_has_a_decision_for_every_role() {
         let need = requirements::of_route(&method, &path);
         let need = need.unwrap_or_else(|| panic!("{method} {path} has no requirement"));
         let (permission, smaller) = match need {
-            Requirement::Nothing => {
+            Requirement::Authenticated => {
                 writeln!(text, "| {method} `{path}` | *per object* | | | |").unwrap();
                 continue;
             }
-            Requirement::In(permission) => (permission, true),
+            Requirement::InProject(permission) => (permission, true),
             Requirement::System(permission) => (permission, false),
         };
         let within = |reach| if smaller { roles_with(permission, reach) } else { "–".to_owned() };
@@ -91,9 +91,9 @@ async fn project_role_allows_exactly_its_permissions() {
         let token = server.user(role, &[(role, json!({ "project": "default" }))]).await;
         for (method, path) in operations() {
             let allowed = match requirements::of_route(&method, &path).unwrap() {
-                Requirement::Nothing => continue,
+                Requirement::Authenticated => continue,
                 Requirement::System(_) => false,
-                Requirement::In(permission) => {
+                Requirement::InProject(permission) => {
                     Permissions::of_role(role, Reach::Project).unwrap().has(permission)
                 }
             };
@@ -186,7 +186,7 @@ async fn count_denied_fields(
             let name = field["name"].as_str().unwrap();
             let need = requirements::of_field(name)
                 .unwrap_or_else(|| panic!("{root}.{name} has no requirement"));
-            if need == Requirement::Nothing || !selected(field) {
+            if need == Requirement::Authenticated || !selected(field) {
                 continue;
             }
             let args = field["args"].as_array().unwrap().iter();

@@ -64,7 +64,7 @@ pub fn switch(
 ) -> Result<Admitted> {
     let lacks_key =
         |member: &Object<Member>| recipients.iter().all(|it| it.meta.uid != member.meta.uid);
-    if let Some(missed) = key_holders(request.at).into_iter().find(lacks_key) {
+    if let Some(missed) = key_holders(request.state).into_iter().find(lacks_key) {
         let message = format!(
             "node \"{}\" joined during the rotation; the key was not changed",
             missed.name()
@@ -72,11 +72,11 @@ pub fn switch(
         return Err(Error::conflict(message).hint("try again"));
     }
     let mut txn = Txn::new();
-    numbers::require_unchanged_membership(&mut txn, request.at);
+    numbers::require_unchanged_membership(&mut txn, request.state);
     txn.puts.push(Put::json(Key::new(CURRENT), &Current { id: key.id(), since: request.now })?);
-    let tokens = object::list::<Token>(request.at, None);
+    let tokens = object::list::<Token>(request.state, None);
     for session in tokens.iter().filter(|token| token.spec.purpose == TokenPurpose::Session) {
-        object::remove(&mut txn, request.at, None, session);
+        object::remove(&mut txn, request.state, None, session);
     }
     let text = format!("the data key was rotated to {}; all users must sign in again", key.id());
     let (actor, level, kind) = (request.actor, Level::Info, "cluster.key_rotated");
@@ -91,9 +91,9 @@ pub fn reseal(
     keys: &Keyring,
     from: &Key,
 ) -> Result<(Admitted, Option<Key>)> {
-    let key = current(request.at, keys)?;
+    let key = current(request.state, keys)?;
     let (mut txn, mut bytes) = (Txn::new(), 0);
-    for (record, mut document) in records_with_secrets(request.at, from.as_str()) {
+    for (record, mut document) in records_with_secrets(request.state, from.as_str()) {
         if bytes >= BATCH_BYTES {
             return Ok((Admitted::done(txn), Some(record.key.clone())));
         }

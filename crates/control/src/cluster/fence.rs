@@ -32,12 +32,12 @@ pub fn fence(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted>
     let health = health.ok_or_else(|| not_lost_error(node))?;
     let (name, object_key) = (node.name(), key::object::<Node>(None, node.name()));
     let mut txn = Txn::new().require(Precondition::Present(Key::new(&object_key)));
-    require_still_lost(&mut txn, request.at, name);
-    require_unchanged_record(&mut txn, request.at, &key::section(&object_key, FENCE));
+    require_still_lost(&mut txn, request.state, name);
+    require_unchanged_record(&mut txn, request.state, &key::section(&object_key, FENCE));
     let fence = Fence { since: request.now, loss: health.losses };
-    object::put_section(&mut txn, request.at, &object_key, FENCE, &fence, Vec::new())?;
+    object::put_section(&mut txn, request.state, &object_key, FENCE, &fence, Vec::new())?;
     // After a cluster recovery, VMs no longer need to wait for this node to report.
-    member::stop_awaiting(&mut txn, request.at, name);
+    member::stop_awaiting(&mut txn, request.state, name);
     let text =
         format!("node \"{name}\" is fenced: {} confirmed that its machine is off", request.actor);
     let (level, kind, object) = (Level::Warning, "node.fenced", Some(node.reference()));

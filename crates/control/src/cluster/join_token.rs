@@ -31,7 +31,7 @@ pub fn issue(
 ) -> Result<Admitted> {
     let expires = check_expiry(request.now, draft.spec.expires)?;
     check_description(&draft.spec.description)?;
-    check_uses(request.at, draft.spec.uses)?;
+    check_uses(request.state, draft.spec.uses)?;
     let mut txn = Txn::new();
     let hash = (JOIN_HASH_INDEX.to_owned(), secret_hash.to_owned());
     txn.preconditions.push(Precondition::NoIndex(hash.0.clone(), hash.1.clone()));

@@ -100,17 +100,17 @@ fn put_maintenance(
 ) -> Result<Admitted> {
     let node_key = key::object::<Node>(None, node.name());
     txn.preconditions.push(Precondition::Present(Key::new(&node_key)));
-    require_unchanged_record(&mut txn, request.at, &key::section(&node_key, MAINTENANCE));
+    require_unchanged_record(&mut txn, request.state, &key::section(&node_key, MAINTENANCE));
     let rows = vec![row(index::MAINTENANCE, OPEN)];
-    object::put_section(&mut txn, request.at, &node_key, MAINTENANCE, desired, rows)?;
+    object::put_section(&mut txn, request.state, &node_key, MAINTENANCE, desired, rows)?;
     let text = format!("node \"{}\" {description}", node.name());
-    request.note(&mut txn, kind, &node.reference(), text)?;
+    request.record_event(&mut txn, kind, &node.reference(), text)?;
     Ok(Admitted::task(txn, desired.task))
 }
 
 fn is_task_open(request: &Request<'_>, task: Uuid) -> bool {
     let scope = request.scope::<Task>();
-    let task = object::get::<Task>(request.at, scope, &task.to_string()).ok().flatten();
+    let task = object::get::<Task>(request.state, scope, &task.to_string()).ok().flatten();
     task.is_some_and(|task| task.status.outcome.is_none())
 }
 
@@ -121,11 +121,11 @@ pub(crate) fn cancel_maintenance(
     txn: &mut Txn,
     task: &Object<Task>,
 ) -> Result<()> {
-    let Some(node) = object::get::<Node>(request.at, None, &task.spec.target.name)? else {
+    let Some(node) = object::get::<Node>(request.state, None, &task.spec.target.name)? else {
         return Ok(());
     };
     if node.status.maintenance.is_some_and(|it| it.task == task.meta.uid) {
-        end_maintenance(txn, request.at, &key::object::<Node>(None, &task.spec.target.name));
+        end_maintenance(txn, request.state, &key::object::<Node>(None, &task.spec.target.name));
     }
     Ok(())
 }

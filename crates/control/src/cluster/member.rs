@@ -201,7 +201,7 @@ impl Resource for Member {
         let mut txn = Txn::new();
         if old.spec.role != new.spec.role {
             check_role(request, &mut txn, old, new.spec.role)?;
-            numbers::touch(&mut txn, request.at)?;
+            numbers::touch(&mut txn, request.state)?;
         }
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
@@ -231,12 +231,12 @@ fn check_role(
     role: MemberRole,
 ) -> Result<()> {
     if !role.may_vote() {
-        check_other_voters(request.at, member, "spec.role")?;
+        check_other_voters(request.state, member, "spec.role")?;
     } else if !member.spec.replica {
-        version::require(request.at, WORKER_PROMOTION, "promoting a worker")?;
+        version::require(request.state, WORKER_PROMOTION, "promoting a worker")?;
     }
     if role == MemberRole::Witness {
-        remove::check_empty(request.at, txn, member.name())?;
+        remove::check_empty(request.state, txn, member.name())?;
     }
     Ok(())
 }

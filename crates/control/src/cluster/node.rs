@@ -90,9 +90,9 @@ fn put_hold(
 ) -> Result<Admitted> {
     let node_key = key::object::<Node>(None, node.name());
     let mut txn = Txn::new().require(Precondition::Present(Key::new(&node_key)));
-    object::put_section(&mut txn, request.at, &node_key, HOLD, hold, Vec::new())?;
+    object::put_section(&mut txn, request.state, &node_key, HOLD, hold, Vec::new())?;
     let text = format!("node \"{}\" {description}", node.name());
-    request.note(&mut txn, kind, &node.reference(), text)?;
+    request.record_event(&mut txn, kind, &node.reference(), text)?;
     Ok(Admitted::done(txn))
 }
 

@@ -43,11 +43,11 @@ impl WorkerPolicy {
 }
 
 impl ViewPolicy for WorkerPolicy {
-    fn begin(&self, state: &Snapshot) {
+    fn rebuild(&self, state: &Snapshot) {
         *self.lock() = Arc::new(GlobalObjects::of(state));
     }
 
-    fn hear(&self, state: &Snapshot, changes: &[Change]) -> bool {
+    fn apply_changes(&self, state: &Snapshot, changes: &[Change]) -> bool {
         let before = self.global_objects();
         if !changes.iter().any(|change| before.may_change(change)) {
             return false;

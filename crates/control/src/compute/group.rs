@@ -14,7 +14,7 @@ use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{
-    Admitted, DeleteOptions, ProjectRef, Request, Resource, kept_by_project, named,
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, display_keys, project_row,
     require_unchanged, require_unchanged_record,
 };
 use crate::compute::vm::PLACEMENT;
@@ -178,7 +178,7 @@ impl Resource for Group {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let group = Object::<Self> { meta, spec: draft.spec, status: GroupStatus::default() };
-        request.put_new(&mut txn, &group, vec![kept_by_project(&request.home()?)])?;
+        request.put_new(&mut txn, &group, vec![project_row(&request.project_ref()?)])?;
         Ok(Admitted::done(txn))
     }
 
@@ -187,9 +187,9 @@ impl Resource for Group {
         old: &Object<Self>,
         _options: DeleteOptions,
     ) -> Result<Admitted> {
-        let users = request.at.indexed(index::GROUP, &old.meta.uid.to_string(), "");
+        let users = request.state.indexed(index::GROUP, &old.meta.uid.to_string(), "");
         if !users.is_empty() {
-            let message = format!("group \"{}\" has {}", old.name(), named(&users));
+            let message = format!("group \"{}\" has {}", old.name(), display_keys(&users));
             return Err(
                 Error::conflict(message).hint("remove them first: `novacron set VM --no-group`")
             );

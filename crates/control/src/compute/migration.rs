@@ -399,8 +399,8 @@ pub(crate) fn check_cancellable(
     let Some(vm) = cancellable else {
         return Err(Error::conflict("the migration cannot be cancelled any more"));
     };
-    let vm_key = key::object::<Vm>(Some(request.home()?.uid), vm.name());
-    require_unchanged_record(txn, request.at, &key::section(&vm_key, MIGRATION));
+    let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
+    require_unchanged_record(txn, request.state, &key::section(&vm_key, MIGRATION));
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use novacron_model::{Object, Result, Time, Vm};
 use novacron_store::{Snapshot, Txn, object};
 use serde_json::Value;
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_alive};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_not_deleting};
 use crate::compute::migration;
 use crate::compute::scheduler::{self, NodeCache};
 use crate::plan::Plan;
@@ -122,7 +122,7 @@ pub(crate) fn plan(
 
 /// Rejects a VM that is being deleted or migrated.
 pub(crate) fn check_not_deleting_or_migrating(vm: &Object<Vm>) -> Result<()> {
-    check_alive(vm)?;
+    check_not_deleting(vm)?;
     migration::check_not_migrating(vm)
 }
 

@@ -26,10 +26,10 @@ impl Resource for Grant {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let mut txn = Txn::new();
         let mut spec = draft.spec;
-        spec.user = user::resolve_user(request.at, &mut txn, &spec.user)?;
-        let rows = rows(request.at, &mut txn, &spec)?;
+        spec.user = user::resolve_user(request.state, &mut txn, &spec.user)?;
+        let rows = rows(request.state, &mut txn, &spec)?;
         let existing =
-            object::indexed::<Self>(request.at, GRANTEE_INDEX, &spec.user.uid.to_string());
+            object::indexed::<Self>(request.state, GRANTEE_INDEX, &spec.user.uid.to_string());
         if existing.iter().any(|grant| grant.spec == spec && !provider::is_owner(&grant.meta.owner))
         {
             return Err(Error::conflict(format!("{} already", describe_grant(&spec))));
@@ -53,9 +53,9 @@ impl Resource for Grant {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         let mut txn = Txn::new().freeing();
-        object::remove(&mut txn, request.at, None, old);
+        object::remove(&mut txn, request.state, None, old);
         let text = format!("grant revoked: {}", describe_grant(&old.spec));
-        request.note(&mut txn, "grant.deleted", &old.reference(), text)?;
+        request.record_event(&mut txn, "grant.deleted", &old.reference(), text)?;
         Ok(Admitted::done(txn))
     }
 }
@@ -77,7 +77,7 @@ pub(crate) fn add(
     let grant = Object::<Grant> { meta, spec, status: GrantStatus::default() };
     let rows = object::label_rows(&grant.meta).into_iter().chain(rows).collect();
     object::create(txn, None, &grant, rows)?;
-    request.note(txn, "grant.created", &grant.reference(), describe_grant(&grant.spec))
+    request.record_event(txn, "grant.created", &grant.reference(), describe_grant(&grant.spec))
 }
 
 pub(crate) fn role_row(state: &Snapshot, txn: &mut Txn, role: &Name) -> Result<Row> {

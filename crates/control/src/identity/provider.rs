@@ -48,8 +48,8 @@ impl Resource for Provider {
         let mut txn = Txn::new();
         let rows = admit(request, &mut txn, &mut new.spec, Some(&old.spec))?;
         request.put_changed(&mut txn, old, &new, Some(rows))?;
-        require_unchanged_record(&mut txn, request.at, sign_ins_key(old).as_str());
-        for user in users(request.at, old) {
+        require_unchanged_record(&mut txn, request.state, sign_ins_key(old).as_str());
+        for user in users(request.state, old) {
             roles::revoke_unmapped(request, &mut txn, &new, &user)?;
         }
         Ok(Admitted::done(txn))
@@ -61,14 +61,14 @@ impl Resource for Provider {
         old: &Object<Self>,
         options: DeleteOptions,
     ) -> Result<Admitted> {
-        let (mut txn, users) = (Txn::new().delete(sign_ins_key(old)), users(request.at, old));
+        let (mut txn, users) = (Txn::new().delete(sign_ins_key(old)), users(request.state, old));
         if !users.is_empty() && !options.force {
             let message = format!("provider \"{}\" has users: {}", old.name(), users.len());
             return Err(
                 Error::conflict(message).hint("--force deletes them too and keeps their objects")
             );
         }
-        require_unchanged_record(&mut txn, request.at, sign_ins_key(old).as_str());
+        require_unchanged_record(&mut txn, request.state, sign_ins_key(old).as_str());
         for user in &users {
             txn.merge(User::delete(request, user, options)?.txn);
         }
@@ -121,11 +121,11 @@ fn admit(
     }
     spec.scopes.iter().try_for_each(|scope| check_line("spec.scopes", scope))?;
     spec.groups_claim.iter().try_for_each(|claim| check_line("spec.groups_claim", claim))?;
-    let mut rows = organization::rows(request.at, txn, spec.organization.as_ref())?;
+    let mut rows = organization::rows(request.state, txn, spec.organization.as_ref())?;
     for (number, role) in spec.roles.iter().enumerate() {
         let field = format!("spec.roles[{number}]");
         check_line(&format!("{field}.group"), &role.group)?;
-        rows.extend(roles::rows(request.at, txn, spec, role).map_err(|error| error.at(field))?);
+        rows.extend(roles::rows(request.state, txn, spec, role).map_err(|error| error.at(field))?);
     }
     seal(request, "spec.client", &mut spec.client, old.map(|old| &old.client))?;
     if let Some(client) = &mut spec.device_client {

@@ -42,7 +42,7 @@ impl Resource for Role {
     ) -> Result<Admitted> {
         reject_built_in(old)?;
         let (key, value) = row(index::ROLE, &old.meta.uid);
-        let granted = request.at.indexed(&key, &value, "").len();
+        let granted = request.state.indexed(&key, &value, "").len();
         if granted > 0 {
             let message = format!("role \"{}\" is granted {granted} times", old.name());
             return Err(Error::conflict(message)
@@ -69,8 +69,9 @@ fn check(spec: &RoleSpec) -> Result<()> {
         let message = format!("a role has between 1 and {PERMISSIONS_MAX} permissions");
         return Err(Error::invalid(field, message));
     }
-    let matches_nothing =
-        |text: &str| !permission::each().any(|(kind, verb)| permission::means(text, kind, verb));
+    let matches_nothing = |text: &str| {
+        !permission::all().any(|(kind, verb)| permission::pattern_matches(text, kind, verb))
+    };
     match spec.permissions.iter().position(|text| matches_nothing(text)) {
         None => Ok(()),
         Some(position) => {

@@ -52,7 +52,7 @@ pub fn exchange_code(
     code_hash: &str,
     address: Option<IpAddr>,
 ) -> Result<(Admitted, String)> {
-    let link = token::find(request.at, request.now, code_hash)
+    let link = token::find(request.state, request.now, code_hash)
         .filter(|token| token.spec.purpose == TokenPurpose::SignIn);
     let link = link.ok_or_else(|| {
         Error::new(Code::Unauthenticated, "the sign-in link is used up, expired or wrong")
@@ -62,10 +62,10 @@ pub fn exchange_code(
         .spec
         .user
         .as_ref()
-        .map(|user| object::expect::<User>(request.at, None, user.name.as_str()));
+        .map(|user| object::expect::<User>(request.state, None, user.name.as_str()));
     let user = user.transpose()?;
     let mut txn = Txn::new();
-    object::remove(&mut txn, request.at, None, &link);
+    object::remove(&mut txn, request.state, None, &link);
     let session = open(request, &mut txn, user.as_ref(), &link.spec.description, address)?;
     Ok((Admitted::done(txn), session))
 }
@@ -82,10 +82,10 @@ pub(crate) fn open(
     let user_name = user.map_or_else(|| "a browser".to_owned(), |user| user.name().to_owned());
     if let Some(user) = user {
         let user_key = key::object::<User>(None, user.name());
-        require_unchanged_record(txn, request.at, &user_key);
+        require_unchanged_record(txn, request.state, &user_key);
         let last = LastSignIn { at: request.now, address };
-        object::put_section(txn, request.at, &user_key, SIGN_IN, &last, Vec::new())?;
-        evict_oldest(txn, request.at, user);
+        object::put_section(txn, request.state, &user_key, SIGN_IN, &last, Vec::new())?;
+        evict_oldest(txn, request.state, user);
     }
     let local = user.is_some_and(|user| user.status.identity.is_none());
     let lifetime = if local { LIFETIME } else { SHORT_LIFETIME };
@@ -130,10 +130,10 @@ pub(crate) fn reference(user: &Object<User>) -> Result<UserRef> {
 
 /// Renews a session, given the sequence number of its refresh token.
 pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admitted, Renewal)> {
-    let session = object::get::<Token>(request.at, None, name)?;
+    let session = object::get::<Token>(request.state, None, name)?;
     let session = session.filter(|session| {
         session.spec.purpose == TokenPurpose::Session
-            && token::is_valid(request.at, request.now, session)
+            && token::is_valid(request.state, request.now, session)
     });
     let ended = || Error::new(Code::Unauthenticated, "the session has ended").hint("sign in again");
     let session = session.ok_or_else(ended)?;
@@ -144,17 +144,17 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
         return Ok((Admitted::done(txn), Renewal::Next(newest.number)));
     }
     let token_key = key::object::<Token>(None, name);
-    require_unchanged_record(&mut txn, request.at, &key::section(&token_key, RENEWED));
+    require_unchanged_record(&mut txn, request.state, &key::section(&token_key, RENEWED));
     // A higher number is valid too: this snapshot may be stale or restored from a backup.
     if number < newest.number {
-        object::remove(&mut txn, request.at, None, &session);
+        object::remove(&mut txn, request.state, None, &session);
         txn.frees = true;
         note_token_reuse(request, &mut txn, &session)?;
         return Ok((Admitted::done(txn), Renewal::Stolen));
     }
     let next = Renewed { number: number + 1, at: request.now };
     require_unchanged(&mut txn, None, &session);
-    object::put_section(&mut txn, request.at, &token_key, RENEWED, &next, Vec::new())?;
+    object::put_section(&mut txn, request.state, &token_key, RENEWED, &next, Vec::new())?;
     Ok((Admitted::done(txn), Renewal::Next(next.number)))
 }
 

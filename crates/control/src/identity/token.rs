@@ -97,10 +97,10 @@ pub(crate) fn add(
     let mut rows = vec![row(HASH_INDEX, secret_hash)];
     txn.preconditions.push(Precondition::NoIndex(HASH_INDEX.to_owned(), secret_hash.to_owned()));
     if let Some(user) = &mut draft.spec.user {
-        *user = user::resolve_user(request.at, txn, user)?;
+        *user = user::resolve_user(request.state, txn, user)?;
         rows.push(row(index::USER, &user.uid));
     }
-    rows.extend(limits(request.at, txn, &draft.spec)?);
+    rows.extend(limits(request.state, txn, &draft.spec)?);
     let meta = request.new_meta::<Token>(txn, draft.meta)?;
     let token = Object::<Token> { meta, spec: draft.spec, status: TokenStatus::default() };
     request.put_new(txn, &token, rows)

@@ -64,7 +64,7 @@ impl Resource for User {
         }
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
-        let rows = organization::rows(request.at, &mut txn, draft.spec.organization.as_ref())?;
+        let rows = organization::rows(request.state, &mut txn, draft.spec.organization.as_ref())?;
         let user = Object::<Self> { meta, spec: draft.spec, status: UserStatus::default() };
         request.put_new(&mut txn, &user, rows)?;
         Ok(Admitted::done(txn))
@@ -88,11 +88,11 @@ impl Resource for User {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         let mut txn = Txn::new();
-        for token in tokens(request.at, old) {
-            object::remove(&mut txn, request.at, None, &token);
+        for token in tokens(request.state, old) {
+            object::remove(&mut txn, request.state, None, &token);
         }
-        grant::forget(request.at, &mut txn, old.meta.uid);
-        quota::forget(request.at, &mut txn, &QuotaSubject::User(Name::new(old.name())?));
+        grant::forget(request.state, &mut txn, old.meta.uid);
+        quota::delete_for(request.state, &mut txn, &QuotaSubject::User(Name::new(old.name())?));
         txn.deletes.push(Key::from(credentials::key(old.meta.uid)));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))

@@ -174,7 +174,7 @@ fn add_founder(state: &Snapshot, view: &mut NodeView, pool: &str) {
     let section = key::section(pool, "founder");
     view.add_record(state, &section);
     let founder = state.get(&section).map(|record| serde_json::from_str(record.value.get()));
-    if let Some(Ok(pool::Founder { node, .. })) = founder {
+    if let Some(Ok(pool::PoolInitializer { node, .. })) = founder {
         view.add_record(state, &key::object::<Node>(None, node.as_str()));
     }
 }

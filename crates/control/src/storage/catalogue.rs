@@ -40,7 +40,8 @@ pub(crate) fn resolve_entry(
     };
     let image = Name::new(image_name(&entry)).map_err(|error| error.at(field))?;
     *name = Some(image.clone().into());
-    let found = object::get::<Image>(request.at, Some(request.home()?.uid), image.as_str())?;
+    let found =
+        object::get::<Image>(request.state, Some(request.project_ref()?.uid), image.as_str())?;
     let failed = found.as_ref().is_none_or(|found| found.status.state == ImageState::Failed);
     if !failed || request.published.imported(image.as_str()).is_some() {
         return Ok(());

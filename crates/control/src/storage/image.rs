@@ -10,8 +10,9 @@ use novacron_store::{Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{
-    Admitted, DeleteOptions, ProjectRef, Request, Resource, check_alive, check_notes,
-    immutable_field, kept_by_project, named, require_unchanged_record, rewrite,
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, check_labels_and_annotations,
+    check_not_deleting, display_keys, immutable_field, project_row, require_unchanged_record,
+    rewrite,
 };
 use crate::events::display_ref;
 use crate::index::{self, Row, row};
@@ -30,7 +31,7 @@ impl Resource for Image {
     }
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
-        check_alive(old)?;
+        check_not_deleting(old)?;
         let changed = [
             ("spec.source", old.spec.source != new.spec.source),
             ("spec.sha256", old.spec.sha256 != new.spec.sha256),
@@ -65,9 +66,9 @@ pub(crate) fn import(
     draft: Draft<Image>,
 ) -> Result<(Object<Image>, Uuid)> {
     check(&draft.spec)?;
-    let project = request.home()?;
-    reference::pool(request.at, txn, &draft.spec.pool, "spec.pool")?;
-    let found = object::get::<Image>(request.at, Some(project.uid), &draft.meta.name)?;
+    let project = request.project_ref()?;
+    reference::pool(request.state, txn, &draft.spec.pool, "spec.pool")?;
+    let found = object::get::<Image>(request.state, Some(project.uid), &draft.meta.name)?;
     let failed = found.filter(|found| found.status.state == ImageState::Failed);
     let image = if let Some(failed) = failed {
         restart_import(request, txn, &project, &failed, draft)?
@@ -87,9 +88,9 @@ pub(crate) fn require_unused(
     txn: &mut Txn,
     image: &Object<Image>,
 ) -> Result<()> {
-    let users = request.at.indexed(index::IMAGE, &image.meta.uid.to_string(), "");
+    let users = request.state.indexed(index::IMAGE, &image.meta.uid.to_string(), "");
     if !users.is_empty() {
-        let (name, list) = (image.name(), named(&users));
+        let (name, list) = (image.name(), display_keys(&users));
         return Err(Error::conflict(format!("image \"{name}\" is used by {list}"))
             .hint("delete them first"));
     }
@@ -99,7 +100,7 @@ pub(crate) fn require_unused(
 }
 
 fn rows(project: &ProjectRef, spec: &ImageSpec) -> Vec<Row> {
-    vec![kept_by_project(project), row(index::POOL, &spec.pool)]
+    vec![project_row(project), row(index::POOL, &spec.pool)]
 }
 
 /// Restarts a failed import under the same uid, which its users refer to. The failed import left no
@@ -113,21 +114,21 @@ fn restart_import(
 ) -> Result<Object<Image>> {
     let mut meta = failed.meta.clone();
     (meta.labels, meta.annotations) = (draft.meta.labels, draft.meta.annotations);
-    check_notes(&meta)?;
+    check_labels_and_annotations(&meta)?;
     meta.generation += 1;
     let image = Object::<Image> { meta, spec: draft.spec, status: ImageStatus::default() };
     let rows = rows(project, &image.spec);
-    rewrite(txn, request.at, Some(project.uid), failed, &image, Some(rows))?;
+    rewrite(txn, request.state, Some(project.uid), failed, &image, Some(rows))?;
     let image_key = key::object::<Image>(Some(project.uid), failed.name());
-    for record in request.at.object_records(&image_key) {
+    for record in request.state.object_records(&image_key) {
         if record.key.section().is_some() {
-            require_unchanged_record(txn, request.at, record.key.as_str());
+            require_unchanged_record(txn, request.state, record.key.as_str());
             txn.deletes.push(record.key.clone());
         }
     }
     let reference = image.reference();
     let text = format!("the import of {} was restarted", display_ref(&reference));
-    request.note(txn, "image.renewed", &reference, text)?;
+    request.record_event(txn, "image.renewed", &reference, text)?;
     Ok(image)
 }
 

@@ -10,7 +10,7 @@ use novacron_model::{Bytes, Error, Image, Kind, Name, Object, Project, Result, V
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
-use crate::admission::{ProjectRef, kept_by_project, rewrite};
+use crate::admission::{ProjectRef, project_row, rewrite};
 use crate::compute::vm::put_spec;
 use crate::index::{self, row};
 use crate::storage::storage_placement::LOCATION;
@@ -176,7 +176,7 @@ fn replace_spec(
     let mut txn = Txn::new();
     let rows = match spec.image {
         Some(_) => None,
-        None => Some(vec![kept_by_project(project), row(index::POOL, &spec.pool)]),
+        None => Some(vec![project_row(project), row(index::POOL, &spec.pool)]),
     };
     let new = Object { spec, ..old.clone() };
     rewrite(&mut txn, state, Some(project.uid), old, &new, rows)?;

@@ -6,7 +6,7 @@ use novacron_model::storage::pool;
 use novacron_model::{Bytes, Error, Object, Pool, Result, Volume};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, immutable_field, named};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, display_keys, immutable_field};
 use crate::index::{self, row};
 
 const PATH_BYTES_MAX: usize = 1024;
@@ -14,7 +14,7 @@ const PATH_BYTES_MAX: usize = 1024;
 impl Resource for Pool {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         match &draft.spec.path {
-            Some(path) => check_path(request.at, path)?,
+            Some(path) => check_path(request.state, path)?,
             None if draft.spec.shared => {
                 let message = "a shared pool requires the path at which all nodes mount it";
                 return Err(Error::invalid("spec.path", message));
@@ -56,9 +56,9 @@ impl Resource for Pool {
         if name == pool::DEFAULT {
             return Err(Error::conflict(format!("built-in pool \"{name}\" cannot be deleted")));
         }
-        let contents = request.at.indexed(index::POOL, name, "");
+        let contents = request.state.indexed(index::POOL, name, "");
         if !contents.is_empty() {
-            let list = named(&contents);
+            let list = display_keys(&contents);
             return Err(Error::conflict(format!("pool \"{name}\" holds {list}"))
                 .hint("delete its volumes and images first"));
         }

@@ -8,7 +8,7 @@ use novacron_model::{Error, Kind, Name, Node, Object, Result, Snapshot, Time, Vm
 use novacron_store::{Key, Snapshot as StateSnapshot, Txn, object};
 
 use crate::admission::{
-    Admitted, DeleteOptions, Request, Resource, check_alive, immutable_field, kept_by_project,
+    Admitted, DeleteOptions, Request, Resource, check_not_deleting, immutable_field, project_row,
     require_unchanged,
 };
 use crate::index::{self, row};
@@ -18,14 +18,14 @@ use crate::task;
 
 impl Resource for Snapshot {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        let project = request.home()?;
+        let project = request.project_ref()?;
         let owner = draft.meta.name.split_once('.').map_or("", |(owner, _)| owner);
         if owner != draft.spec.vm.as_str() {
             let message = format!("a snapshot of VM \"{}\" is named VM.SNAPSHOT", draft.spec.vm);
             return Err(Error::invalid("meta.name", message)
                 .hint(format!("such as {}.before", draft.spec.vm)));
         }
-        let vm = object::get::<Vm>(request.at, Some(project.uid), draft.spec.vm.as_str())?;
+        let vm = object::get::<Vm>(request.state, Some(project.uid), draft.spec.vm.as_str())?;
         let vm = vm.ok_or_else(|| Error::not_found("vm", draft.spec.vm.as_str()).at("spec.vm"))?;
         if draft.spec.parent.is_some() {
             return Err(Error::invalid("spec.parent", "a snapshot's parent is set automatically")
@@ -38,7 +38,7 @@ impl Resource for Snapshot {
     }
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
-        check_alive(old)?;
+        check_not_deleting(old)?;
         if old.spec.vm != new.spec.vm {
             return Err(immutable_field("spec.vm"));
         }
@@ -57,7 +57,7 @@ impl Resource for Snapshot {
             return task::find_or_begin(request, old, Action::Delete);
         }
         let mut txn = Txn::new();
-        volume_copy::require_no_copies(request.at, &mut txn, old)?;
+        volume_copy::require_no_copies(request.state, &mut txn, old)?;
         let task = storage_placement::begin_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
@@ -71,13 +71,13 @@ pub(crate) fn take(
     draft: DraftMeta,
 ) -> Result<Object<Snapshot>> {
     crate::compute::vm::check_not_deleting_or_migrating(vm)?;
-    check_snapshot_support(request.at, vm)?;
-    let project = request.home()?;
+    check_snapshot_support(request.state, vm)?;
+    let project = request.project_ref()?;
     require_unchanged(txn, Some(project.uid), vm);
     let meta = request.new_meta::<Snapshot>(txn, draft)?;
-    let spec = SnapshotSpec { vm: Name::new(vm.name())?, parent: parent(request.at, vm) };
+    let spec = SnapshotSpec { vm: Name::new(vm.name())?, parent: parent(request.state, vm) };
     let snapshot = Object::<Snapshot> { meta, spec, status: SnapshotStatus::default() };
-    let rows = vec![kept_by_project(&project), row(index::VM, &vm.meta.uid)];
+    let rows = vec![project_row(&project), row(index::VM, &vm.meta.uid)];
     request.put_new(txn, &snapshot, rows)?;
     Ok(snapshot)
 }

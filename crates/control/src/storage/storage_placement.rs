@@ -172,7 +172,7 @@ pub(crate) fn begin_deletion<K: Kind>(
     let marked = mark_for_deletion(request, txn, old)?;
     let reference = old.reference();
     let text = format!("deletion of {} was requested", crate::events::display_ref(&reference));
-    request.note(txn, &format!("{}.deleting", K::KIND), &reference, text)?;
+    request.record_event(txn, &format!("{}.deleting", K::KIND), &reference, text)?;
     crate::task::begin(request, txn, novacron_model::task::Action::Delete, &marked, 0)
 }
 
@@ -184,8 +184,8 @@ pub(crate) fn mark_for_deletion<K: Kind>(
 ) -> Result<Object<K>> {
     txn.frees = true;
     let marked = object::mark_deleting(old, request.now);
-    let scope = request.home()?.uid;
+    let scope = request.project_ref()?.uid;
     require_unchanged(txn, Some(scope), old);
-    crate::admission::rewrite(txn, request.at, Some(scope), old, &marked, None)?;
+    crate::admission::rewrite(txn, request.state, Some(scope), old, &marked, None)?;
     Ok(marked)
 }

@@ -10,8 +10,8 @@ use novacron_model::{Bytes, Error, Image, Name, Object, Result, Vm, Volume, key}
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
-    Admitted, DeleteOptions, ProjectRef, Request, Resource, check_alive, immutable_field,
-    kept_by_project, require_unchanged_record,
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, check_not_deleting, immutable_field,
+    project_row, require_unchanged_record,
 };
 use crate::compute::migration;
 use crate::index::{self, Row, row};
@@ -31,7 +31,7 @@ impl Resource for Volume {
         let mut txn = Txn::new();
         let mut spec = draft.spec;
         catalogue::resolve_entry(request, &mut txn, &mut spec.image, "spec.image")?;
-        let project = request.home()?;
+        let project = request.project_ref()?;
         let copying =
             volume_copy::resolve_source(request, &mut txn, &project, &mut spec, "spec", None)?;
         let rows = resolve_spec(request, &mut txn, &project, &mut spec, "spec")?;
@@ -39,7 +39,7 @@ impl Resource for Volume {
         let volume = Object::<Self> { meta, spec, status: VolumeStatus::default() };
         request.put_new(&mut txn, &volume, rows)?;
         if let Some(copying) = &copying {
-            volume_copy::begin(&mut txn, request.at, &project, &volume, copying)?;
+            volume_copy::begin(&mut txn, request.state, &project, &volume, copying)?;
         }
         let task = task::begin(request, &mut txn, Action::Create, &volume, 0)?;
         Ok(Admitted::task(txn, task))
@@ -50,7 +50,7 @@ impl Resource for Volume {
         old: &Object<Self>,
         new: Object<Self>,
     ) -> Result<Admitted> {
-        check_alive(old)?;
+        check_not_deleting(old)?;
         let changed = [
             ("spec.pool", old.spec.pool != new.spec.pool),
             ("spec.format", old.spec.format != new.spec.format),
@@ -63,11 +63,16 @@ impl Resource for Volume {
         }
         let mut txn = Txn::new();
         if old.spec != new.spec {
-            migration::check_volume_not_migrating(request.at, &mut txn, &request.home()?, old)?;
+            migration::check_volume_not_migrating(
+                request.state,
+                &mut txn,
+                &request.project_ref()?,
+                old,
+            )?;
         }
         if old.spec.size != new.spec.size {
             check_new_size(old, new.spec.size)?;
-            volume_copy::require_no_copies(request.at, &mut txn, old)?;
+            volume_copy::require_no_copies(request.state, &mut txn, old)?;
         }
         check_limits(new.spec.limits.as_ref(), "spec.limits")?;
         request.put_changed(&mut txn, old, &new, None)?;
@@ -90,7 +95,7 @@ impl Resource for Volume {
         }
         let mut txn = Txn::new();
         require_unattached(request, &mut txn, old)?;
-        volume_copy::require_no_copies(request.at, &mut txn, old)?;
+        volume_copy::require_no_copies(request.state, &mut txn, old)?;
         let task = storage_placement::begin_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
@@ -129,11 +134,16 @@ pub(crate) fn resolve_spec(
     path: &str,
 ) -> Result<Vec<Row>> {
     check_limits(spec.limits.as_ref(), &format!("{path}.limits"))?;
-    reference::pool(request.at, txn, &spec.pool, &format!("{path}.pool"))?;
-    let mut rows = vec![kept_by_project(project), row(index::POOL, &spec.pool)];
+    reference::pool(request.state, txn, &spec.pool, &format!("{path}.pool"))?;
+    let mut rows = vec![project_row(project), row(index::POOL, &spec.pool)];
     if let Some(name) = &spec.image {
-        let image =
-            reference::image_to_come(request, txn, project, name, &format!("{path}.image"))?;
+        let image = reference::ready_or_pending_image(
+            request,
+            txn,
+            project,
+            name,
+            &format!("{path}.image"),
+        )?;
         rows.push(row(index::IMAGE, &image.meta.uid));
         if !is_awaited(&image) {
             spec.size = size_from(&image, spec, path)?;
@@ -241,7 +251,7 @@ pub(crate) fn disk_of(image: &Object<Image>) -> Option<Bytes> {
 
 /// Checks that the volume can be attached now.
 pub(crate) fn check_free(volume: &Object<Volume>, field: &str) -> Result<()> {
-    check_alive(volume)?;
+    check_not_deleting(volume)?;
     let Some(attachment) = &volume.status.attachment else { return Ok(()) };
     let (name, vm) = (volume.name(), &attachment.vm);
     if attachment.leaving {
@@ -264,7 +274,7 @@ pub(crate) fn require_unattached(
     volume: &Object<Volume>,
 ) -> Result<()> {
     check_free(volume, "")?;
-    let volume_key = key::object::<Volume>(Some(request.home()?.uid), volume.name());
+    let volume_key = key::object::<Volume>(Some(request.project_ref()?.uid), volume.name());
     let attachment = Key::from(key::section(&volume_key, ATTACHMENT));
     txn.preconditions.push(Precondition::Absent(attachment));
     Ok(())

@@ -19,7 +19,7 @@ use novacron_store::{Key, Precondition, Snapshot as StateSnapshot, Txn, object};
 pub(crate) use self::admit::resolve_source;
 pub(crate) use self::temp_snapshot::{delete_if_unused, link_to_clone, take_temporary_snapshot};
 pub(crate) use self::wait::source_state;
-use crate::admission::{ProjectRef, named};
+use crate::admission::{ProjectRef, display_keys};
 use crate::events::display_ref;
 use crate::index::{self, row};
 
@@ -121,7 +121,7 @@ pub(crate) fn require_no_copies<K: Kind>(
     let mut copies: Vec<Key> = state.indexed(index::COPIES, &uid, "");
     copies.dedup();
     if !copies.is_empty() {
-        let (what, into) = (display_ref(&original.reference()), named(&copies));
+        let (what, into) = (display_ref(&original.reference()), display_keys(&copies));
         return Err(Error::conflict(format!("{what} is being copied into {into}"))
             .hint("wait until the copy is ready, or delete it"));
     }

@@ -25,14 +25,14 @@ pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted
     undo(request, &mut txn, task)?;
     let mut new = task.clone();
     new.spec.cancel = true;
-    let project = request.home()?;
+    let project = request.project_ref()?;
     // The outcome is a separate record; a task that ends concurrently must keep its result.
     let task_key = key::object::<Task>(Some(project.uid), task.name());
     txn.preconditions.push(Precondition::Present(Key::from(key::section(&task_key, OPEN))));
-    crate::admission::rewrite(&mut txn, request.at, Some(project.uid), task, &new, None)?;
+    crate::admission::rewrite(&mut txn, request.state, Some(project.uid), task, &new, None)?;
     let target = &task.spec.target;
     let text = format!("{} of {} was cancelled", goal::noun(task.spec.action), display_ref(target));
-    request.note(&mut txn, "task.cancelled", target, text)?;
+    request.record_event(&mut txn, "task.cancelled", target, text)?;
     Ok(Admitted::task(txn, task.meta.uid))
 }
 
@@ -102,7 +102,7 @@ fn revert_run_state(
 }
 
 fn target<K: Kind>(request: &Request<'_>, task: &Object<Task>) -> Result<Option<Object<K>>> {
-    let project = request.home()?;
-    let found = object::get::<K>(request.at, Some(project.uid), &task.spec.target.name)?;
+    let project = request.project_ref()?;
+    let found = object::get::<K>(request.state, Some(project.uid), &task.spec.target.name)?;
     Ok(found.filter(|found| found.meta.uid == task.spec.target.uid))
 }

@@ -70,7 +70,7 @@ pub(crate) fn of_volume(
 ) -> Result<Verdict> {
     evaluate_target::<Volume>(state, project, task, |task, volume| {
         if task.spec.action == Action::Detach {
-            return attachment::judge(state, project, task, volume);
+            return attachment::evaluate(state, project, task, volume);
         }
         if volume.status.location.is_none()
             && let Ok(SourceState::Failed(error)) = pending_image::of_volume(state, project, volume)
@@ -78,7 +78,7 @@ pub(crate) fn of_volume(
             return Verdict::Failed(error);
         }
         match task.spec.action {
-            Action::Attach => return attachment::judge(state, project, task, volume),
+            Action::Attach => return attachment::evaluate(state, project, task, volume),
             Action::Resize => return resize_verdict(task, volume),
             _ => {}
         }

@@ -6,7 +6,9 @@ use novacron_model::tenancy::quota::QuotaSubject;
 use novacron_model::{Error, Name, Object, Organization, Result};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, named, require_unchanged};
+use crate::admission::{
+    Admitted, DeleteOptions, Request, Resource, display_keys, require_unchanged,
+};
 use crate::identity::{grant, token};
 use crate::index::{self, Row, row};
 use crate::tenancy::quota;
@@ -54,15 +56,15 @@ impl Resource for Organization {
             )));
         }
         let (key, value) = row(index::ORGANIZATION, &old.meta.uid);
-        let contents = request.at.indexed(&key, &value, "");
+        let contents = request.state.indexed(&key, &value, "");
         if !contents.is_empty() {
-            let list = named(&contents);
+            let list = display_keys(&contents);
             return Err(Error::conflict(format!("organization \"{name}\" still has {list}"))
                 .hint("delete them first"));
         }
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
-        grant::forget(request.at, &mut txn, old.meta.uid);
-        quota::forget(request.at, &mut txn, &QuotaSubject::Organization(Name::new(name)?));
+        grant::forget(request.state, &mut txn, old.meta.uid);
+        quota::delete_for(request.state, &mut txn, &QuotaSubject::Organization(Name::new(name)?));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }

@@ -8,7 +8,9 @@ use novacron_model::tenancy::{organization, project};
 use novacron_model::{Error, KindId, Name, Network, Object, Project, ProjectName, Result, network};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_alive, named};
+use crate::admission::{
+    Admitted, DeleteOptions, Request, Resource, check_not_deleting, display_keys,
+};
 use crate::identity::grant;
 use crate::index::{self, row};
 use crate::tenancy::{organization as organizations, quota};
@@ -23,7 +25,12 @@ impl Resource for Project {
         let rows = match project::organization_of(&meta.name) {
             organization::DEFAULT => Vec::new(),
             other => {
-                vec![organizations::kept_by(request.at, &mut txn, &Name::new(other)?, "meta.name")?]
+                vec![organizations::kept_by(
+                    request.state,
+                    &mut txn,
+                    &Name::new(other)?,
+                    "meta.name",
+                )?]
             }
         };
         let project =
@@ -43,7 +50,7 @@ impl Resource for Project {
     }
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
-        check_alive(old)?;
+        check_not_deleting(old)?;
         check_description(&new.spec.description)
     }
 
@@ -56,9 +63,9 @@ impl Resource for Project {
         if name == project::DEFAULT {
             return Err(Error::conflict(format!("built-in project \"{name}\" cannot be deleted")));
         }
-        let blockers = request.at.indexed(index::PROJECT, &uid.to_string(), "");
+        let blockers = request.state.indexed(index::PROJECT, &uid.to_string(), "");
         if !blockers.is_empty() {
-            let list = named(&blockers);
+            let list = display_keys(&blockers);
             return Err(Error::conflict(format!("project \"{name}\" still has {list}"))
                 .hint("delete its resources first"));
         }
@@ -70,11 +77,12 @@ impl Resource for Project {
         // The only remaining network is the default one, which does not block deletion.
         for kind in cascading.chain([KindId::Network]) {
             let prefix = format!("{}/{uid}/", kind.name());
-            txn.deletes.extend(request.at.scan(&prefix, &prefix).map(|record| record.key.clone()));
+            txn.deletes
+                .extend(request.state.scan(&prefix, &prefix).map(|record| record.key.clone()));
         }
-        txn.counters.extend(crate::task::forget_all(request.at, uid));
-        grant::forget(request.at, &mut txn, uid);
-        quota::forget(request.at, &mut txn, &QuotaSubject::Project(ProjectName::new(name)?));
+        txn.counters.extend(crate::task::forget_all(request.state, uid));
+        grant::forget(request.state, &mut txn, uid);
+        quota::delete_for(request.state, &mut txn, &QuotaSubject::Project(ProjectName::new(name)?));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }
@@ -83,7 +91,7 @@ impl Resource for Project {
         let Ok(name) = ProjectName::new(project.name()) else { return };
         let subject = QuotaSubject::Project(name);
         project.status.used = quota::used(state, &subject);
-        project.status.quota = quota::hard(state, &subject);
+        project.status.quota = quota::hard_limits(state, &subject);
     }
 
     fn preview_delete(state: &Snapshot, project: &Object<Self>) -> DeletePreview {

@@ -4,8 +4,8 @@
 //! to store counters. Their limits are checked at commit, so concurrent requests cannot exceed a
 //! quota together. Each kind declares its usage as a [`QuotaUsage`].
 //!
-//! The counter `quota/SUBJECT/RESOURCE` is the usage of a [`QuotaSubject`]. [`recount`] corrects missing
-//! counts, for example in a state written by an earlier version.
+//! The counter `quota/SUBJECT/RESOURCE` is the usage of a [`QuotaSubject`]. [`recount`]
+//! corrects missing counts, for example in a state written by an earlier version.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use novacron_model::{
     Code, Error, Kind, KindId, Level, Meta, Name, Object, ObjectRef, Organization, Project,
     ProjectName, Quota, Result, Time, User, Vm, key,
 };
-use novacron_store::version::SHARING;
+use novacron_store::version::SSO_AND_KEY_ROTATION;
 use novacron_store::{CounterAdd, Key, Precondition, Put, Snapshot, Txn, object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -229,7 +229,7 @@ fn counter_name(subject: &QuotaSubject, resource: QuotaResource) -> String {
 }
 
 /// The error for a counter that reached its limit; `None` if it is not a quota counter.
-pub(crate) fn refusal(counter_name: &str, limit: i64) -> Option<Error> {
+pub(crate) fn limit_error(counter_name: &str, limit: i64) -> Option<Error> {
     let (subject, resource) = counter_name.strip_prefix(COUNTERS)?.rsplit_once('/')?;
     Some(exceeded(&subject.parse().ok()?, resource.parse().ok()?, limit))
 }
@@ -256,13 +256,13 @@ pub(crate) fn used(state: &Snapshot, subject: &QuotaSubject) -> Amounts {
 }
 
 /// The hard limits of a subject.
-pub(crate) fn hard(state: &Snapshot, subject: &QuotaSubject) -> Amounts {
+pub(crate) fn hard_limits(state: &Snapshot, subject: &QuotaSubject) -> Amounts {
     let quota = object::get::<Quota>(state, None, &subject.to_string()).ok().flatten();
     quota.map(|quota| quota.spec.hard).unwrap_or_default()
 }
 
 /// Whether any quota that applies to the VM limits this resource.
-pub(crate) fn limits(state: &Snapshot, vm: &Object<Vm>, resource: QuotaResource) -> bool {
+pub(crate) fn is_limited(state: &Snapshot, vm: &Object<Vm>, resource: QuotaResource) -> bool {
     let Meta { name, owner, project, .. } = vm.meta.clone();
     let ownership = Ownership { name, owner, project };
     let mut quotas = ownership
@@ -275,7 +275,7 @@ pub(crate) fn limits(state: &Snapshot, vm: &Object<Vm>, resource: QuotaResource)
 
 /// A subject's rate limit in requests per second. Called for every request, so it decodes only that
 /// field.
-pub fn requests(state: &Snapshot, subject: &QuotaSubject) -> Option<u32> {
+pub fn rate_limit(state: &Snapshot, subject: &QuotaSubject) -> Option<u32> {
     #[derive(Deserialize)]
     struct Record {
         spec: Rate,
@@ -316,7 +316,7 @@ pub(crate) fn recount(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> 
 }
 
 /// Deletes the quota of a subject that is being deleted.
-pub(crate) fn forget(state: &Snapshot, txn: &mut Txn, subject: &QuotaSubject) {
+pub(crate) fn delete_for(state: &Snapshot, txn: &mut Txn, subject: &QuotaSubject) {
     let object_key = key::object::<Quota>(None, &subject.to_string());
     require_unchanged_record(txn, state, &object_key);
     txn.deletes
@@ -325,9 +325,9 @@ pub(crate) fn forget(state: &Snapshot, txn: &mut Txn, subject: &QuotaSubject) {
 
 impl Resource for Quota {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        check_spec(request.at, &draft.spec)?;
+        check_spec(request.state, &draft.spec)?;
         let mut txn = Txn::new();
-        require_subject(request.at, &mut txn, &draft.meta.name.parse()?)?;
+        require_subject(request.state, &mut txn, &draft.meta.name.parse()?)?;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let quota = Object::<Self> { meta, spec: draft.spec, status: QuotaStatus::default() };
         request.put_new(&mut txn, &quota, Vec::new())?;
@@ -339,7 +339,7 @@ impl Resource for Quota {
         old: &Object<Self>,
         new: Object<Self>,
     ) -> Result<Admitted> {
-        check_spec(request.at, &new.spec)?;
+        check_spec(request.state, &new.spec)?;
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
@@ -378,7 +378,7 @@ fn check_spec(state: &Snapshot, spec: &QuotaSpec) -> Result<()> {
         .chain(spec.soft.keys())
         .any(|resource| matches!(resource, QuotaResource::Users | QuotaResource::Grants))
     {
-        version::require(state, SHARING, "a quota of users or grants")?;
+        version::require(state, SSO_AND_KEY_ROTATION, "a quota of users or grants")?;
     }
     if spec.requests == Some(0) {
         return Err(Error::invalid(

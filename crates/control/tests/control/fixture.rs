@@ -188,7 +188,7 @@ impl World {
             other => Ok(other.clone()),
         };
         let mut request = Request {
-            at: &state,
+            state: &state,
             now,
             actor: ACTOR,
             owner: ACTOR,
@@ -269,7 +269,7 @@ impl World {
 
     /// Reconciles one object. Returns whether the plan had a transaction.
     pub fn plan(&mut self, object_key: &Key) -> bool {
-        match control::plan_all(&self.snapshot(), object_key, self.now).txn {
+        match control::plan_object(&self.snapshot(), object_key, self.now).txn {
             None => false,
             Some(txn) => {
                 let committed = self.commit(&txn);

@@ -149,7 +149,7 @@ fn prepared_switch_is_valid_only_for_its_step() {
 
 fn cancel(request: &mut Request<'_>, task: Uuid) -> Result<Admitted> {
     let scope = request.project.map(|project| project.meta.uid);
-    let found = novacron_store::object::expect(request.at, scope, &task.to_string())?;
+    let found = novacron_store::object::expect(request.state, scope, &task.to_string())?;
     task::cancel(request, &found)
 }
 
@@ -245,7 +245,8 @@ fn migration_fails_at_its_deadline() {
     let task = migrate(&mut world, &body).unwrap();
     world.run_planners();
     let object_key = Key::from(world.key::<Vm>("web"));
-    let wake = novacron_control::plan_all(&world.snapshot(), &object_key, world.now).wake.unwrap();
+    let wake =
+        novacron_control::plan_object(&world.snapshot(), &object_key, world.now).wake.unwrap();
     assert_eq!(wake, world.now.plus(Seconds(30)));
     world.advance_clock(30);
     world.run();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use novacron_control::cluster::maintenance;
 use novacron_control::compute::{capacity, vm};
-use novacron_control::{Resource, plan_all, task};
+use novacron_control::{Resource, plan_object, task};
 use novacron_model::request::{
     AttachRequest, DetachRequest, DrainRequest, MigrateRequest, StopRequest,
 };
@@ -350,7 +350,7 @@ fn check_open_volumes(world: &World) {
 fn check_converged(world: &World) {
     for object_key in novacron_control::object_keys(&world.snapshot()) {
         assert!(
-            plan_all(&world.snapshot(), &object_key, world.now).txn.is_none(),
+            plan_object(&world.snapshot(), &object_key, world.now).txn.is_none(),
             "{object_key} has not converged"
         );
     }
@@ -371,7 +371,7 @@ fn check_converged(world: &World) {
 /// The control loop missed no object. Pending VMs are exempt, because they retry on a timer.
 fn check_nothing_was_missed(world: &World) {
     for object_key in novacron_control::object_keys(&world.snapshot()) {
-        let plan = plan_all(&world.snapshot(), &object_key, world.now);
+        let plan = plan_object(&world.snapshot(), &object_key, world.now);
         let pending = world.snapshot().indexed("pending", "open", "").contains(&object_key);
         assert!(plan.txn.is_none() || pending, "{object_key} was not reconciled");
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use expect_test::expect;
 use novacron_control::compute::vm;
-use novacron_control::plan_all;
+use novacron_control::plan_object;
 use novacron_model::compute::vm::schedule::{Cadence, ScheduledRun};
 use novacron_model::request::RestoreRequest;
 use novacron_model::storage::snapshot::SnapshotState;
@@ -33,7 +33,7 @@ fn run_until(world: &mut World, time: &str) {
     let end: Time = time.parse().unwrap();
     let object_key = Key::from(world.key::<Vm>("web"));
     loop {
-        let wake = plan_all(&world.snapshot(), &object_key, world.now).wake;
+        let wake = plan_object(&world.snapshot(), &object_key, world.now).wake;
         let Some(wake) = wake.filter(|wake| *wake <= end) else { break };
         world.now = wake;
         world.plan(&object_key);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use novacron_control::compute::scheduler::explain;
-use novacron_control::{Plan, Planners, object_keys, plan_all};
+use novacron_control::{Plan, Planners, object_keys, plan_object};
 use novacron_model::compute::vm::Placement;
 use novacron_model::{Bytes, Group, Node, Project, Vm, key};
 use novacron_store::Key;
@@ -153,7 +153,7 @@ fn check_round(world: &World, planners: &mut Planners) {
     let mut alone = world.fork();
     for ((vm, plan), fresh) in vms.iter().zip(&together).zip(fresh) {
         assert_eq!(format!("{plan:?}"), format!("{fresh:?}"), "the cache changed a plan");
-        let next = plan_all(&alone.snapshot(), vm, alone.now);
+        let next = plan_object(&alone.snapshot(), vm, alone.now);
         assert_eq!(placement(vm, plan), placement(vm, &next), "{vm}");
         if let Some(txn) = &next.txn {
             alone.commit(txn).unwrap();

@@ -2,7 +2,7 @@
 
 use expect_test::expect;
 use novacron_control::compute::vm;
-use novacron_control::{Resource, object_keys, plan_all, task};
+use novacron_control::{Resource, object_keys, plan_object, task};
 use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::request::StopRequest;
 use novacron_model::{Bytes, Image, Snapshot, Task, Vm, Volume};
@@ -68,7 +68,7 @@ fn failed_image_is_kept_while_objects_wait_for_it() {
     // The cleanup conflicts with a VM that concurrently starts waiting for the image.
     let state = world.snapshot();
     let task = world.key::<Task>(&import.as_ref().unwrap().unwrap().to_string());
-    let end = plan_all(&state, &Key::from(task), world.now).txn.unwrap();
+    let end = plan_object(&state, &Key::from(task), world.now).txn.unwrap();
     world.create::<Vm>("web", json!({"image": "debian/12"})).unwrap();
     assert!(world.commit(&end).is_err(), "a VM waits for it now");
     world.run_planners();
@@ -232,8 +232,9 @@ fn the_newest_five_hundred_tasks_are_kept() {
     assert_eq!(world.list::<Task>().len(), 562, "none is a day old");
     world.advance_clock(24 * 3600);
     let state = world.snapshot();
-    let plans =
-        object_keys(&state).into_iter().map(|object_key| plan_all(&state, &object_key, world.now));
+    let plans = object_keys(&state)
+        .into_iter()
+        .map(|object_key| plan_object(&state, &object_key, world.now));
     let pruning = plans.filter(|plan| plan.txn.as_ref().is_some_and(|txn| !txn.deletes.is_empty()));
     assert_eq!(pruning.count(), 1, "one task prunes for all");
     world.run_planners();

@@ -49,7 +49,7 @@ pub fn with_rules() -> impl Iterator<Item = (&'static str, &'static str, &'stati
 }
 
 /// Every permission as (kind, verb), in the order of [`with_rules`].
-pub fn each() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
     with_rules().map(|(kind, verb, _)| (kind, verb))
 }
 
@@ -64,7 +64,7 @@ fn verbs(kind: KindId) -> impl Iterator<Item = &'static str> {
 }
 
 /// Whether a pattern such as `vm:start`, `vm:*` or `*:read` matches a permission.
-pub fn means(pattern: &str, kind: &str, verb: &str) -> bool {
+pub fn pattern_matches(pattern: &str, kind: &str, verb: &str) -> bool {
     let matches = |part: &str, name: &str| part == "*" || part == name;
     pattern.split_once(':').is_some_and(|(left, right)| matches(left, kind) && matches(right, verb))
 }
@@ -78,21 +78,21 @@ mod tests {
 
     #[test]
     fn permissions_are_distinct_and_counted() {
-        assert_eq!(each().count(), COUNT);
-        assert_eq!(each().collect::<BTreeSet<_>>().len(), COUNT);
+        assert_eq!(all().count(), COUNT);
+        assert_eq!(all().collect::<BTreeSet<_>>().len(), COUNT);
     }
 
     #[test]
     fn rules_name_only_existing_permissions() {
-        let all: BTreeSet<_> = each().collect();
+        let known: BTreeSet<_> = all().collect();
         for (kind, _, rbac) in with_rules() {
             for verb in rbac.system_only.iter().chain(rbac.admin_only) {
-                assert!(all.contains(&(kind, *verb)), "{kind}:{verb}");
+                assert!(known.contains(&(kind, *verb)), "{kind}:{verb}");
             }
         }
         for kind in KindId::all() {
             if let WriteCheck::OnCreate { permission, .. } = kind.descriptor().write_check {
-                assert!(all.contains(&(kind.name(), permission)), "{kind:?}: {permission}");
+                assert!(known.contains(&(kind.name(), permission)), "{kind:?}: {permission}");
             }
         }
     }

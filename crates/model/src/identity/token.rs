@@ -24,7 +24,7 @@ impl Kind for Token {
     const KIND: &'static str = "token";
     const PLURAL: &'static str = "tokens";
     const SCOPE: Scope = Scope::Cluster;
-    const NAMES: NameRule = NameRule::Kept;
+    const NAMES: NameRule = NameRule::PerUser;
     const DESCRIPTOR: Descriptor = Descriptor {
         id: KindId::Token,
         display_name: "token",

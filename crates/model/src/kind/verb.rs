@@ -14,7 +14,7 @@ pub struct Verb {
     pub summary: &'static str,
     /// The body's schema; `None`: no body.
     pub body: Option<Body>,
-    pub answer: VerbResponse,
+    pub response: VerbResponse,
 }
 
 impl Verb {
@@ -22,9 +22,9 @@ impl Verb {
         name: &'static str,
         summary: &'static str,
         body: Option<Body>,
-        answer: VerbResponse,
+        response: VerbResponse,
     ) -> Self {
-        Self { name, summary, body, answer }
+        Self { name, summary, body, response }
     }
 }
 

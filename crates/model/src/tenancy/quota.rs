@@ -25,7 +25,7 @@ impl Kind for Quota {
     const KIND: &'static str = "quota";
     const PLURAL: &'static str = "quotas";
     const SCOPE: Scope = Scope::Cluster;
-    const NAMES: NameRule = NameRule::Holder;
+    const NAMES: NameRule = NameRule::QuotaSubject;
     const DESCRIPTOR: Descriptor = Descriptor {
         id: KindId::Quota,
         display_name: "quota",

@@ -78,7 +78,7 @@ async fn commit(store: &Arc<RaftStore>, txns: Vec<Txn>) -> Result<()> {
 fn create(at: &Snapshot, number: usize, vm: Arrival) -> Result<Txn> {
     let project = object::get::<Project>(at, None, project::DEFAULT)?.context("no project")?;
     let mut request = Request {
-        at,
+        state: at,
         now: SystemClock.now(),
         actor: "bench",
         owner: "bench",

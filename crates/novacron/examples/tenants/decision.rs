@@ -48,7 +48,7 @@ pub async fn micros() -> Result<Vec<f64>> {
     let timed = questions.iter().map(|(user, project, may)| {
         let began = Instant::now();
         let decision = UserPermissions::of(&store.snapshot(), user)
-            .at(AccessScope::Project(project))
+            .in_scope(AccessScope::Project(project))
             .has(start);
         ensure!(decision == *may, "a wrong decision");
         Ok(began.elapsed().as_secs_f64() * 1e6)

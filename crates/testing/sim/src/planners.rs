@@ -62,7 +62,7 @@ async fn reconcile(
 ) -> Vec<Key> {
     let mut again = Vec::new();
     for key in keys {
-        let plan = control::plan_all(&store.snapshot(), &key, clock.now());
+        let plan = control::plan_object(&store.snapshot(), &key, clock.now());
         if let Some(wake) = plan.wake {
             timers.insert(key.clone(), wake);
         }

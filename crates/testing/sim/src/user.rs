@@ -44,7 +44,7 @@ impl SimUser {
         self.admit(|request| {
             let project_ref = request.project.filter(|_| K::SCOPE == Scope::Project);
             let project_ref = project_ref.map(|project| project.meta.uid);
-            let object = object::expect::<K>(request.at, project_ref, name)?;
+            let object = object::expect::<K>(request.state, project_ref, name)?;
             action(request, &object)
         })
         .await
@@ -87,7 +87,7 @@ impl SimUser {
         let project_ref = object::expect::<Project>(&state, None, project::DEFAULT)?;
         let mut fresh_uid = Uuid::now_v7;
         let mut request = Request {
-            at: &state,
+            state: &state,
             now: self.clock.now(),
             actor: "sim",
             owner: "sim",

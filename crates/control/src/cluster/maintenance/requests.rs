@@ -35,7 +35,7 @@ fn admit_for_vm(
         count += 1;
         derive_uid(vm, now, count)
     };
-    admit(&mut Request::by(ACTOR, state, now, &project, &mut fresh_uid))
+    admit(&mut Request::for_controller(ACTOR, state, now, &project, &mut fresh_uid))
 }
 
 /// Derives a uid that is unique to this request, because planners may not use randomness.

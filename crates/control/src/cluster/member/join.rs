@@ -7,7 +7,7 @@ use novacron_model::{Code, Error, JoinToken, Member, Name, Node, Object, Result,
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use super::numbers;
-use crate::admission::{Request, named, require_unchanged, require_unchanged_record};
+use crate::admission::{Request, display_keys, require_unchanged, require_unchanged_record};
 use crate::cluster::join_token::{self, REUSED, USED};
 use crate::index::{self, row};
 
@@ -41,23 +41,23 @@ pub struct Joined {
 /// Admits a node with a token whose secret has this hex SHA-256. A retry with the same key and name
 /// gets the same response, because the first one may have been lost.
 pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> Result<Joined> {
-    let token = join_token::find(request.at, request.now, token_hash).ok_or_else(|| {
+    let token = join_token::find(request.state, request.now, token_hash).ok_or_else(|| {
         token_error(
             "the join token is not known: it has expired, was deleted or is of another cluster",
         )
     })?;
     let is_retry = |used: &&JoinUse| used.key == joining.key && used.member == joining.name;
     if let Some(earlier) = token.status.uses().find(is_retry) {
-        return repeat_response(request.at, earlier);
+        return repeat_response(request.state, earlier);
     }
     check_uses_left(&token)?;
-    check_join_request(request.at, joining)?;
+    check_join_request(request.state, joining)?;
     let mut txn = Txn::new();
     require_free_name(&mut txn, &joining.name);
-    let number = numbers::next(request.at)?;
-    numbers::mark_assigned(&mut txn, request.at, number)?;
+    let number = numbers::next(request.state)?;
+    numbers::mark_assigned(&mut txn, request.state, number)?;
     let role = token.spec.role;
-    let replica = gets_replica(request.at, role, joining)?;
+    let replica = gets_replica(request.state, role, joining)?;
     let spec = MemberSpec { number, address: joining.address.clone(), role, replica };
     add_member(request, &mut txn, joining, spec)?;
     record_token_use(request, &mut txn, &token, joining)?;
@@ -131,7 +131,10 @@ fn check_join_request(state: &Snapshot, joining: &Joining) -> Result<()> {
     // A new machine of that name would be taken for the one that held them.
     let leftovers = state.indexed(index::NODE, name, "");
     if !leftovers.is_empty() {
-        return name_taken(format!("a former node named \"{name}\" held {}", named(&leftovers)));
+        return name_taken(format!(
+            "a former node named \"{name}\" held {}",
+            display_keys(&leftovers)
+        ));
     }
     let members = object::list::<Member>(state, None);
     if let Some(other) = members.iter().find(|other| other.spec.address == joining.address) {
@@ -161,7 +164,7 @@ fn add_member(
     let member = Object::<Member> { meta, spec, status: MemberStatus::default() };
     object::create(txn, None, &member, Vec::new())?;
     let text = format!("node \"{}\" joined the cluster from {}", joining.name, joining.address);
-    request.note(txn, "member.joined", &member.reference(), text)
+    request.record_event(txn, "member.joined", &member.reference(), text)
 }
 
 fn record_token_use(
@@ -175,10 +178,10 @@ fn record_token_use(
     let (member, key) = (joining.name.clone(), joining.key.clone());
     let used = JoinUse { member, key, at: request.now };
     if token.status.used.is_none() {
-        require_unchanged_record(txn, request.at, &key::section(&token_key, USED));
-        return object::put_section(txn, request.at, &token_key, USED, &used, Vec::new());
+        require_unchanged_record(txn, request.state, &key::section(&token_key, USED));
+        return object::put_section(txn, request.state, &token_key, USED, &used, Vec::new());
     }
-    require_unchanged_record(txn, request.at, &key::section(&token_key, REUSED));
+    require_unchanged_record(txn, request.state, &key::section(&token_key, REUSED));
     let reused = [token.status.reused.as_slice(), &[used]].concat();
-    object::put_section(txn, request.at, &token_key, REUSED, &reused, Vec::new())
+    object::put_section(txn, request.state, &token_key, REUSED, &reused, Vec::new())
 }

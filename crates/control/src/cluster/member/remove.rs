@@ -9,7 +9,7 @@ use novacron_model::{Error, Image, Member, Network, Node, Object, Pool, Result, 
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use super::{check_other_voters, numbers};
-use crate::admission::{Admitted, DeleteOptions, Request, named};
+use crate::admission::{Admitted, DeleteOptions, Request, display_keys};
 use crate::events::display_ref;
 use crate::index::{self, row};
 
@@ -18,7 +18,7 @@ pub(super) fn remove(
     member: &Object<Member>,
     options: DeleteOptions,
 ) -> Result<Admitted> {
-    let (state, name) = (request.at, member.name());
+    let (state, name) = (request.state, member.name());
     check_other_voters(state, member, "name")?;
     let mut txn = Txn::new().freeing();
     if !options.force {
@@ -32,7 +32,7 @@ pub(super) fn remove(
     delete_node_reports(&mut txn, state, name);
     let member_ref = member.reference();
     let text = format!("{} was removed with its node", display_ref(&member_ref));
-    request.note(&mut txn, "member.removed", &member_ref, text)?;
+    request.record_event(&mut txn, "member.removed", &member_ref, text)?;
     Ok(Admitted::done(txn))
 }
 
@@ -45,7 +45,7 @@ pub(super) fn check_empty(state: &Snapshot, txn: &mut Txn, node: &str) -> Result
         return Ok(());
     }
     let message = match vms_on(state, node).len() {
-        0 => format!("node \"{node}\" holds {}", named(&objects)),
+        0 => format!("node \"{node}\" holds {}", display_keys(&objects)),
         1 => format!("node \"{node}\" runs 1 VM"),
         vms => format!("node \"{node}\" runs {vms} VMs"),
     };

@@ -62,7 +62,7 @@ pub fn report_version(state: &Snapshot, node: &Name, supported: u32) -> Result<T
 
 /// Activates the newest version if every member supports it, and returns the new version status.
 pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
-    let (state, mut txn) = (request.at, Txn::new());
+    let (state, mut txn) = (request.state, Txn::new());
     let members = object::list::<Member>(state, None);
     let ClusterVersion { active, newest, behind, summary } = of(state, &members);
     if !behind.is_empty() {

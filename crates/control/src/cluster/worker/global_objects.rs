@@ -48,10 +48,10 @@ impl GlobalObjects {
     /// Whether a change can affect the set of global objects.
     pub fn may_change(&self, change: &Change) -> bool {
         let (object_key, records): (&Key, Vec<&Record>) = match change {
-            Change::Family { family: object_key, records, .. } => {
+            Change::Updated { key: object_key, records, .. } => {
                 (object_key, records.iter().collect())
             }
-            Change::Gone { family: object_key, .. } => (object_key, Vec::new()),
+            Change::Removed { key: object_key, .. } => (object_key, Vec::new()),
             Change::Entry { .. } => return false,
         };
         if let Some(is_global) = rules_of(object_key.as_str()).and_then(|rules| rules.global)

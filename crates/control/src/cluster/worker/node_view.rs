@@ -37,7 +37,7 @@ impl NodeViewBuilder {
 }
 
 impl ViewBuilder for NodeViewBuilder {
-    fn look(&mut self, state: &Snapshot) -> NodeView {
+    fn build(&mut self, state: &Snapshot) -> NodeView {
         let mut view = NodeView::default();
         let node = self.node.as_str();
         view.add_object(state, &key::object::<Node>(None, node));

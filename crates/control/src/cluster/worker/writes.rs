@@ -142,8 +142,8 @@ impl Writer<'_> {
     /// Whether the pool has no founder yet, or its founder is this node or has been removed.
     fn may_initialize(&self, founder: &Key) -> bool {
         let Some(record) = self.state.get(founder.as_str()) else { return true };
-        let known = serde_json::from_str::<Founder>(record.value.get());
-        known.is_ok_and(|Founder { node, .. }| {
+        let known = serde_json::from_str::<PoolInitializer>(record.value.get());
+        known.is_ok_and(|PoolInitializer { node, .. }| {
             node.as_str() == self.node
                 || self.state.get(&key::object::<Node>(None, node.as_str())).is_none()
         })

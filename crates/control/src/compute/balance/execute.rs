@@ -20,7 +20,7 @@ const CONCURRENCY_MAX: usize = 2;
 
 /// Creates a task that runs the moves found by [`propose`].
 pub fn apply(request: &mut Request<'_>, body: &BalanceRequest) -> Result<Admitted> {
-    let (state, balance) = (request.at, propose(request.at, body, request.now)?);
+    let (state, balance) = (request.state, propose(request.state, body, request.now)?);
     if balance.moves.is_empty() {
         return Err(Error::conflict(balance.summary));
     }

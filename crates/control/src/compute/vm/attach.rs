@@ -37,16 +37,16 @@ pub fn attach(
     body: &AttachRequest,
 ) -> Result<Admitted> {
     check_not_deleting_or_migrating(vm)?;
-    let project = request.home()?;
-    if let Some(kept) = kept_by_guest(request.at, &project, vm, &body.volume)? {
+    let project = request.project_ref()?;
+    if let Some(kept) = kept_by_guest(request.state, &project, vm, &body.volume)? {
         return cancel_detach(request, vm, body, kept);
     }
     let mut txn = Txn::new();
     let volume =
-        disks::resolve_free_volume(request.at, &mut txn, &project, &body.volume, "volume")?;
+        disks::resolve_free_volume(request.state, &mut txn, &project, &body.volume, "volume")?;
     check_same_node(vm, &volume)?;
     // The guest would write to the volume while a copy is reading it.
-    volume_copy::require_no_copies(request.at, &mut txn, &volume)?;
+    volume_copy::require_no_copies(request.state, &mut txn, &volume)?;
     let mut new = vm.clone();
     new.spec.disks.push(Disk {
         name: body.disk.clone().unwrap_or_else(|| body.volume.clone()),
@@ -58,18 +58,18 @@ pub fn attach(
         bus: body.bus,
     });
     hardware::check(&new.spec).map_err(|error| error.at("disk"))?;
-    ha::check(request.at, &project, &new.spec, &[]).map_err(|error| error.at("volume"))?;
-    let new = put_spec(&mut txn, request.at, vm, new, None)?;
+    ha::check(request.state, &project, &new.spec, &[]).map_err(|error| error.at("volume"))?;
+    let new = put_spec(&mut txn, request.state, vm, new, None)?;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
-    volume::attach(&mut txn, request.at, &volume_key, vm)?;
+    volume::attach(&mut txn, request.state, &volume_key, vm)?;
     // Neither may be placed concurrently, or they could end up on different nodes.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     for section in [key::section(&volume_key, LOCATION), key::section(&vm_key, PLACEMENT)] {
-        require_unchanged_record(&mut txn, request.at, &section);
+        require_unchanged_record(&mut txn, request.state, &section);
     }
     let text =
         format!("volume \"{}\" was attached to {}", body.volume, display_ref(&vm.reference()));
-    request.note(&mut txn, "volume.attached", &vm.reference(), text)?;
+    request.record_event(&mut txn, "volume.attached", &vm.reference(), text)?;
     begin_volume_task(request, txn, Action::Attach, &volume, &new)
 }
 
@@ -118,7 +118,7 @@ fn cancel_detach(
     }
     // A volume that was ever detached is no longer deleted with the VM.
     disk.owned = false;
-    let project = request.home()?;
+    let project = request.project_ref()?;
     let guest_hardware = hardware::running_hardware(vm).unwrap_or_else(|| vm.spec.hardware());
     let position_of =
         |name: &str| guest_hardware.disks.iter().position(|disk| disk.name.as_str() == name);
@@ -135,16 +135,16 @@ fn cancel_detach(
     }
     hardware::check(&new.spec).map_err(|error| error.at("volume"))?;
     let mut txn = Txn::new();
-    let new = put_spec(&mut txn, request.at, vm, new, None)?;
+    let new = put_spec(&mut txn, request.state, vm, new, None)?;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
-    require_unchanged_record(&mut txn, request.at, &key::section(&volume_key, ATTACHMENT));
+    require_unchanged_record(&mut txn, request.state, &key::section(&volume_key, ATTACHMENT));
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
-    require_unchanged_record(&mut txn, request.at, &key::section(&vm_key, RUNTIME));
+    require_unchanged_record(&mut txn, request.state, &key::section(&vm_key, RUNTIME));
     let attachment = volume.status.attachment.clone();
     let stays = attachment.map(|attachment| Attachment { leaving: false, ..attachment });
-    object::put_section(&mut txn, request.at, &volume_key, ATTACHMENT, &stays, Vec::new())?;
+    object::put_section(&mut txn, request.state, &volume_key, ATTACHMENT, &stays, Vec::new())?;
     let text = format!("volume \"{}\" stays with {}", volume.name(), display_ref(&vm.reference()));
-    request.note(&mut txn, "volume.attached", &vm.reference(), text)?;
+    request.record_event(&mut txn, "volume.attached", &vm.reference(), text)?;
     begin_volume_task(request, txn, Action::Attach, &volume, &new)
 }
 
@@ -155,46 +155,46 @@ pub fn detach(
     body: &DetachRequest,
 ) -> Result<Admitted> {
     check_not_deleting_or_migrating(vm)?;
-    let project = request.home()?;
+    let project = request.project_ref()?;
     let volume_key = key::object::<Volume>(Some(project.uid), body.volume.as_str());
-    let Some(found_volume) = attached_volume(request.at, &volume_key, vm)? else {
+    let Some(found_volume) = attached_volume(request.state, &volume_key, vm)? else {
         let (vm, volume) = (vm.name(), &body.volume);
         let message = format!("volume \"{volume}\" is not attached to VM \"{vm}\"");
         return Err(Error::conflict(message).at("volume"));
     };
-    check_not_in_snapshot(request.at, vm, &found_volume)?;
+    check_not_in_snapshot(request.state, vm, &found_volume)?;
     let mut new = vm.clone();
     new.spec.disks.retain(|disk| disk.volume.as_ref() != Some(&body.volume));
     if new.spec.disks.len() == vm.spec.disks.len() {
         // Already detaching: a new generation makes the agent ask the guest again.
         let mut txn = Txn::new();
-        let new = put_spec(&mut txn, request.at, vm, new, None)?;
+        let new = put_spec(&mut txn, request.state, vm, new, None)?;
         return begin_volume_task(request, txn, Action::Detach, &found_volume, &new);
     }
     let is_removed = |name: &String| new.spec.disks.iter().all(|disk| disk.name.as_str() != name);
     let was_present = |name: &String| vm.spec.disks.iter().any(|disk| disk.name.as_str() == name);
     new.spec.boot.retain(|name| !(was_present(name) && is_removed(name)));
     let mut txn = Txn::new();
-    let new = put_spec(&mut txn, request.at, vm, new, None)?;
+    let new = put_spec(&mut txn, request.state, vm, new, None)?;
     let section = key::section(&volume_key, ATTACHMENT);
-    require_unchanged_record(&mut txn, request.at, &section);
+    require_unchanged_record(&mut txn, request.state, &section);
     let reference = vm.reference();
     if is_stopped(vm) {
         txn.deletes.push(Key::from(section));
         let text =
             format!("volume \"{}\" was detached from {}", body.volume, display_ref(&reference));
-        request.note(&mut txn, "volume.detached", &reference, text)?;
+        request.record_event(&mut txn, "volume.detached", &reference, text)?;
     } else {
         let attachment = found_volume.status.attachment.clone();
         let leaving = attachment.map(|attachment| Attachment { leaving: true, ..attachment });
         let rows = vec![row(index::LEAVING, &vm.meta.uid)];
-        object::put_section(&mut txn, request.at, &volume_key, ATTACHMENT, &leaving, rows)?;
+        object::put_section(&mut txn, request.state, &volume_key, ATTACHMENT, &leaving, rows)?;
         let text = format!(
             "volume \"{}\" is being detached from {}",
             body.volume,
             display_ref(&reference)
         );
-        request.note(&mut txn, "volume.leaving", &reference, text)?;
+        request.record_event(&mut txn, "volume.leaving", &reference, text)?;
     }
     begin_volume_task(request, txn, Action::Detach, &found_volume, &new)
 }
@@ -207,7 +207,7 @@ fn begin_volume_task(
     volume: &Object<Volume>,
     vm: &Object<Vm>,
 ) -> Result<Admitted> {
-    let vm_key = key::object::<Vm>(Some(request.home()?.uid), vm.name());
+    let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
     let watched = Watched { order: vm.meta.generation, also: Some(vm_key) };
     let task = task::begin_watching(request, &mut txn, action, volume, watched)?;
     Ok(Admitted::task(txn, task))

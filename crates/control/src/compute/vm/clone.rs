@@ -12,17 +12,17 @@ use novacron_store::{Txn, object};
 
 use super::create::attach_all;
 use super::{disks, hardware, is_stopped};
-use crate::admission::{Admitted, ProjectRef, Request, check_alive, require_unchanged};
+use crate::admission::{Admitted, ProjectRef, Request, check_not_deleting, require_unchanged};
 use crate::storage::{volume, volume_copy};
 use crate::task;
 
 /// Creates a clone of this VM under a new name.
 pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
-    check_alive(vm)?;
+    check_not_deleting(vm)?;
     if body.run == Run::Paused {
         return Err(Error::invalid("run", "a new VM must be running or stopped"));
     }
-    let project = request.home()?;
+    let project = request.project_ref()?;
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(project.uid), vm);
     let draft = DraftMeta {
@@ -41,7 +41,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     log.extend(temporary.as_ref().map(|temporary| {
         format!("temporary snapshot \"{}\" is taken for the clone", temporary.name())
     }));
-    let rows = hardware::rows(request.at, &mut txn, &project, &mut spec, None)?;
+    let rows = hardware::rows(request.state, &mut txn, &project, &mut spec, None)?;
     let mut disks = disks::Disks::default();
     for disk in &mut spec.disks {
         disks.created.push(copy_disk(request, &mut txn, &project, body, temporary.as_ref(), disk)?);
@@ -50,14 +50,14 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     request.put_new(&mut txn, &new, rows)?;
     attach_all(request, &mut txn, &project, &new, disks)?;
     if let Some(temporary) = &temporary {
-        volume_copy::link_to_clone(&mut txn, request.at, &project, temporary, &new)?;
+        volume_copy::link_to_clone(&mut txn, request.state, &project, temporary, &new)?;
     }
     let task = task::begin(request, &mut txn, Action::Create, &new, 0)?;
     if !log.is_empty() {
         let line = |text| LogLine { time: request.now, text };
         let log: Vec<_> = log.into_iter().map(line).collect();
         let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
-        object::put_section(&mut txn, request.at, &task_key, "log", &log, Vec::new())?;
+        object::put_section(&mut txn, request.state, &task_key, "log", &log, Vec::new())?;
     }
     Ok(Admitted::task(txn, task))
 }
@@ -92,7 +92,7 @@ fn copy_disk(
 ) -> Result<disks::NewVolume> {
     let missing = || Error::internal(format!("disk \"{}\" has no volume", disk.name));
     let volume = disk.volume.clone().ok_or_else(missing)?;
-    let original = object::expect::<Volume>(request.at, Some(project.uid), volume.as_str())?;
+    let original = object::expect::<Volume>(request.state, Some(project.uid), volume.as_str())?;
     let short_name =
         temporary.and_then(|temporary| Name::new(temporary.name().split_once('.')?.1).ok());
     let snapshot = body.snapshot.clone().or(short_name);

@@ -14,14 +14,14 @@ use crate::storage::{catalogue, volume, volume_copy};
 use crate::{reference, task};
 
 pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
-    let project = request.home()?;
+    let project = request.project_ref()?;
     let mut txn = Txn::new();
     let mut spec = draft.spec;
     let meta = request.new_meta::<Vm>(&mut txn, draft.meta)?;
     if spec.run == Run::Paused {
         return Err(Error::invalid("spec.run", "a new VM must be running or stopped"));
     }
-    check::size(request.at, &spec)?;
+    check::size(request.state, &spec)?;
     // A guest created from an image always gets cloud-init data, at least its host name.
     if spec.image.is_some() {
         spec.cloud_init.get_or_insert_default();
@@ -34,7 +34,7 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
         volume::refuse_iso(image, "spec.image")?;
     }
     spec.nics.get_or_insert_with(|| vec![Nic::default()]);
-    let mut rows = hardware::rows(request.at, &mut txn, &project, &mut spec, None)?;
+    let mut rows = hardware::rows(request.state, &mut txn, &project, &mut spec, None)?;
     let image_rows = image.iter().map(|image| row(index::IMAGE, &image.meta.uid));
     let image_rows: Vec<_> = image_rows.filter(|row| !rows.contains(row)).collect();
     rows.extend(image_rows);
@@ -42,7 +42,7 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
         disks::resolve_disks(request, &mut txn, &project, &meta.name, &mut spec, image.as_ref())?;
     hardware::check(&spec)?;
     schedule::check(&spec)?;
-    ha::check(request.at, &project, &spec, &disks.created)?;
+    ha::check(request.state, &project, &spec, &disks.created)?;
     check::node_selector(&spec)?;
 
     let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
@@ -54,7 +54,7 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
             "{} may fail over to another node; its forwarded ports then move to that node",
             display_ref(&reference)
         );
-        request.note(&mut txn, "vm.ports_stay", &reference, text)?;
+        request.record_event(&mut txn, "vm.ports_stay", &reference, text)?;
     }
     let task = task::begin(request, &mut txn, Action::Create, &vm, 0)?;
     Ok(Admitted::task(txn, task))
@@ -72,7 +72,7 @@ fn resolve_image(
         catalogue::resolve_entry(request, txn, &mut disk.image, &format!("spec.disks[{n}].image"))?;
     }
     let Some(name) = &spec.image else { return Ok(None) };
-    reference::image_to_come(request, txn, project, name, "spec.image").map(Some)
+    reference::ready_or_pending_image(request, txn, project, name, "spec.image").map(Some)
 }
 
 pub(super) fn attach_all(
@@ -85,13 +85,13 @@ pub(super) fn attach_all(
     for (created, rows) in disks.created {
         object::create(txn, Some(project.uid), &created, rows)?;
         let volume_key = key::object::<Volume>(Some(project.uid), created.name());
-        volume::attach(txn, request.at, &volume_key, vm)?;
+        volume::attach(txn, request.state, &volume_key, vm)?;
         if let Some(copying) = &created.status.copying {
-            volume_copy::begin(txn, request.at, project, &created, copying)?;
+            volume_copy::begin(txn, request.state, project, &created, copying)?;
         }
     }
     for volume_key in disks.existing {
-        volume::attach(txn, request.at, &volume_key, vm)?;
+        volume::attach(txn, request.state, &volume_key, vm)?;
     }
     Ok(())
 }

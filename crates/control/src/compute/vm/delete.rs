@@ -31,7 +31,7 @@ pub(super) fn delete(
             .hint("stop it first, or delete it with --force"));
     }
     let mut txn = Txn::new();
-    volume_copy::require_no_disk_copies(request.at, &mut txn, &request.home()?, old)?;
+    volume_copy::require_no_disk_copies(request.state, &mut txn, &request.project_ref()?, old)?;
     let task = storage_placement::begin_deletion(request, &mut txn, old)?;
     Ok(Admitted::task(txn, task))
 }

@@ -45,7 +45,7 @@ pub(super) fn resolve_disks(
         if let Some(name) = disk.volume.clone() {
             check_existing(disk, &path)?;
             let volume =
-                resolve_free_volume(request.at, txn, project, &name, &format!("{path}.volume"))?;
+                resolve_free_volume(request.state, txn, project, &name, &format!("{path}.volume"))?;
             let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
             if disks.existing.contains(&volume_key) {
                 let message = format!("volume \"{name}\" is named twice");

@@ -9,7 +9,7 @@ use novacron_model::{Bytes, Error, Image, Node, Object, Result, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::{PLACEMENT, disks, is_live, is_stopped, ports};
-use crate::admission::{ProjectRef, Request, kept_by_project, require_unchanged_record};
+use crate::admission::{ProjectRef, Request, project_row, require_unchanged_record};
 use crate::compute::capacity::cells::ResourceRequest;
 use crate::compute::{capacity, scheduler};
 use crate::index::{self, Row, row};
@@ -65,7 +65,7 @@ pub(super) fn rows(
     spec: &mut VmSpec,
     vm_key: Option<&str>,
 ) -> Result<Vec<Row>> {
-    let mut rows = vec![kept_by_project(project)];
+    let mut rows = vec![project_row(project)];
     if let Some(name) = &spec.image
         && let Some(image) = object::get::<Image>(state, Some(project.uid), name.as_str())?
     {
@@ -107,10 +107,10 @@ pub(super) fn changed_rows(
         return Ok(None);
     }
     let vm_key = key::object::<Vm>(Some(project.uid), old.name());
-    let mut rows = rows(request.at, txn, project, &mut new.spec, Some(&vm_key))?;
-    check_images_on_node(request.at, project, old, &new.spec)?;
+    let mut rows = rows(request.state, txn, project, &mut new.spec, Some(&vm_key))?;
+    check_images_on_node(request.state, project, old, &new.spec)?;
     if !is_stopped(old) {
-        let kept = stored_rows(request.at, &vm_key).into_iter();
+        let kept = stored_rows(request.state, &vm_key).into_iter();
         let kept = kept.filter(|(name, _)| [index::NETWORK, index::PORT].contains(&name.as_str()));
         kept.for_each(|row| add_row(&mut rows, row));
     }

@@ -13,7 +13,7 @@ const FIELDS: [&str; 9] =
 
 pub(super) fn fill(request: &Request<'_>, draft: &mut Value) -> Result<()> {
     let Some(name) = draft["spec"]["image"].as_str() else { return Ok(()) };
-    let image = object::get::<Image>(request.at, Some(request.home()?.uid), name)?;
+    let image = object::get::<Image>(request.state, Some(request.project_ref()?.uid), name)?;
     let content = image.and_then(|image| image.status.content);
     let Some(machine) = content.and_then(|content| content.machine) else { return Ok(()) };
     fill_from(&machine, draft)

@@ -42,17 +42,17 @@ pub fn migrate(
     super::check_not_deleting_or_migrating(vm)?;
     check_limits(body)?;
     let from = node(vm).ok_or_else(|| refused(vm, "has not been placed on a node yet"))?;
-    let project = request.home()?;
-    let live = is_moved_live(request.at, vm)?;
+    let project = request.project_ref()?;
+    let live = is_moved_live(request.state, vm)?;
     let mut constraints =
-        scheduler::migration_constraints(request.at, &project, vm, body.pool.as_ref())?;
-    storage_migration::check_pool(request.at, vm, &constraints, body.pool.as_ref())?;
+        scheduler::migration_constraints(request.state, &project, vm, body.pool.as_ref())?;
+    storage_migration::check_pool(request.state, vm, &constraints, body.pool.as_ref())?;
     storage_migration::check(vm, &constraints, live)?;
-    constraints.excluded_nodes.extend(ineligible_nodes(request.at, vm, from, live, body.mode)?);
+    constraints.excluded_nodes.extend(ineligible_nodes(request.state, vm, from, live, body.mode)?);
     let needs = hardware::required_resources(vm, &vm.spec);
     let mut sized = vm.clone();
     (sized.spec.cpus, sized.spec.memory) = (needs.cpus, needs.memory);
-    let to = choose_target(request.at, &sized, &constraints, body)?;
+    let to = choose_target(request.state, &sized, &constraints, body)?;
     if !live && constraints.local.is_empty() {
         return move_stopped(request, &project, vm, &to, &constraints);
     }
@@ -264,7 +264,7 @@ fn start_migration(
     to: &Assignment,
     limits: &MigrationLimits<'_>,
 ) -> Result<Admitted> {
-    let (state, MigrationLimits { body, constraints, live }) = (request.at, limits);
+    let (state, MigrationLimits { body, constraints, live }) = (request.state, limits);
     let missing = || Error::internal(format!("VM \"{}\" has lost its node", vm.name()));
     let placement = vm.status.placement.clone().ok_or_else(missing)?;
     let from = placement.node.clone().ok_or_else(missing)?;
@@ -312,7 +312,7 @@ fn start_migration(
     let reference = vm.reference();
     let text =
         format!("migration of {} to node \"{}\" was requested", display_ref(&reference), to.name());
-    request.note(&mut txn, "vm.migrate", &reference, text)?;
+    request.record_event(&mut txn, "vm.migrate", &reference, text)?;
     Ok(Admitted::task(txn, task))
 }
 
@@ -332,7 +332,7 @@ fn move_stopped(
     assignment: &Assignment,
     constraints: &PlacementConstraints,
 ) -> Result<Admitted> {
-    let (state, now) = (request.at, request.now);
+    let (state, now) = (request.state, request.now);
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     let from = node(vm).cloned().ok_or_else(|| refused(vm, "has no node"))?;
     let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch) + 1;

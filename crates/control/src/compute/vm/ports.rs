@@ -5,7 +5,7 @@ use novacron_model::network::NetworkKind;
 use novacron_model::{Error, Name, Result, network};
 use novacron_store::{Precondition, Snapshot, Txn};
 
-use crate::admission::{ProjectRef, named};
+use crate::admission::{ProjectRef, display_keys};
 use crate::index::{self, Row, row};
 use crate::reference;
 
@@ -78,7 +78,7 @@ fn claim_port(
             // Do not reveal VMs of other projects.
             holders.retain(|holder| holder.as_str().contains(&format!("/{}/", project.uid)));
             let by = if holders.is_empty() { String::new() } else { " by ".to_owned() };
-            let message = format!("port {host} on {address} is used{by}{}", named(&holders));
+            let message = format!("port {host} on {address} is used{by}{}", display_keys(&holders));
             return Err(Error::conflict(message).at("").hint("choose another host port"));
         }
         txn.preconditions.push(match vm_key {

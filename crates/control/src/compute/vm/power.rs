@@ -101,9 +101,9 @@ pub fn restore(
     body: &RestoreRequest,
 ) -> Result<Admitted> {
     check_not_deleting_or_migrating(vm)?;
-    let project = request.home()?;
+    let project = request.project_ref()?;
     let name = format!("{}.{}", vm.name(), body.snapshot);
-    let snapshot = volume_copy::snapshot_of_vm(request.at, &project, vm, &name)?;
+    let snapshot = volume_copy::snapshot_of_vm(request.state, &project, vm, &name)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found("snapshot", &name).at("snapshot"))?;
     if snapshot.status.state != SnapshotState::Ready {
         let message = format!("snapshot \"{name}\" is not ready");
@@ -126,7 +126,7 @@ pub fn restore(
     let order = orders.restore;
     let mut admitted = admit_action(request, vm, vm.clone(), &orders, Action::Restore, order)?;
     require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
-    volume_copy::require_no_disk_copies(request.at, &mut admitted.txn, &project, vm)?;
+    volume_copy::require_no_disk_copies(request.state, &mut admitted.txn, &project, vm)?;
     Ok(admitted)
 }
 
@@ -147,7 +147,7 @@ pub(crate) fn set_run_state(
 /// Creates only a task, for a VM that is already in or approaching the requested state.
 fn task_only(request: &mut Request<'_>, vm: &Object<Vm>, action: Action) -> Result<Admitted> {
     let mut txn = Txn::new();
-    require_unchanged(&mut txn, Some(request.home()?.uid), vm);
+    require_unchanged(&mut txn, Some(request.project_ref()?.uid), vm);
     let task = task::begin(request, &mut txn, action, vm, 0)?;
     Ok(Admitted::task(txn, task))
 }
@@ -173,7 +173,7 @@ fn admit_action(
         _ => "restore",
     };
     let text = format!("{verb} of {} was requested", display_ref(&reference));
-    request.note(&mut txn, &format!("vm.{verb}"), &reference, text)?;
+    request.record_event(&mut txn, &format!("vm.{verb}"), &reference, text)?;
     let task = task::begin(request, &mut txn, action, &new, order)?;
     Ok(Admitted::task(txn, task))
 }
@@ -185,10 +185,10 @@ fn write_spec_and_orders(
     new: Object<Vm>,
     orders: &RequestCounters,
 ) -> Result<Object<Vm>> {
-    let new = put_spec(txn, request.at, old, new, None)?;
+    let new = put_spec(txn, request.state, old, new, None)?;
     if *orders != old.status.orders {
-        let vm_key = key::object::<Vm>(Some(request.home()?.uid), old.name());
-        object::put_section(txn, request.at, &vm_key, ORDERS, orders, Vec::new())?;
+        let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), old.name());
+        object::put_section(txn, request.state, &vm_key, ORDERS, orders, Vec::new())?;
     }
     Ok(new)
 }
@@ -197,7 +197,9 @@ fn write_spec_and_orders(
 /// its caller, could otherwise wait until the host reboots.
 fn check_node_allows_start(request: &Request<'_>, vm: &Object<Vm>) -> Result<()> {
     let Some(name) = super::node(vm) else { return Ok(()) };
-    let Some(node) = object::get::<Node>(request.at, None, name.as_str())? else { return Ok(()) };
+    let Some(node) = object::get::<Node>(request.state, None, name.as_str())? else {
+        return Ok(());
+    };
     if node.status.is_in_maintenance() {
         let hint = format!("end maintenance first: `novacron node restore {name}`");
         return Err(Error::conflict(format!("node \"{name}\" is in maintenance")).hint(hint));

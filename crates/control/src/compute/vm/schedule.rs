@@ -257,7 +257,8 @@ impl ScheduleContext<'_> {
             count += 1;
             self.uid(run, count)
         };
-        let mut request = Request::by(SCHEDULE, self.state, self.now, &project, &mut fresh_uid);
+        let mut request =
+            Request::for_controller(SCHEDULE, self.state, self.now, &project, &mut fresh_uid);
         let meta = DraftMeta {
             name: format!("{}.{name}", self.vm.name()),
             labels: [(LABEL.to_owned(), run.cadence.to_string())].into(),
@@ -294,7 +295,7 @@ impl ScheduleContext<'_> {
     fn remove(&self, snapshot: &Object<Snapshot>) -> Result<Txn> {
         let project = object::expect::<Project>(self.state, None, self.project.name.as_str())?;
         let mut none = Uuid::nil;
-        let request = Request::by(SCHEDULE, self.state, self.now, &project, &mut none);
+        let request = Request::for_controller(SCHEDULE, self.state, self.now, &project, &mut none);
         let mut txn = Txn::new();
         storage_placement::mark_for_deletion(&request, &mut txn, snapshot)?;
         Ok(txn)

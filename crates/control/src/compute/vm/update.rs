@@ -26,10 +26,10 @@ pub(super) fn update(
     hardware::check(&new.spec)?;
     schedule::check(&new.spec)?;
     check::node_selector(&new.spec)?;
-    let project = request.home()?;
+    let project = request.project_ref()?;
     let ha = |spec: &VmSpec| (spec.ha, spec.restart_order, spec.tpm);
     if ha(&old.spec) != ha(&new.spec) {
-        ha::check(request.at, &project, &new.spec, &[])?;
+        ha::check(request.state, &project, &new.spec, &[])?;
     }
     let mut txn = Txn::new();
     if let Some(cloud_init) = &mut new.spec.cloud_init {
@@ -37,7 +37,7 @@ pub(super) fn update(
     }
     let size = |spec: &VmSpec| (spec.cpus, spec.memory, spec.numa, spec.pinned);
     if size(&old.spec) != size(&new.spec) {
-        check::size(request.at, &new.spec)?;
+        check::size(request.state, &new.spec)?;
         check_quota_shrink(request, old, &new.spec)?;
         resize(request, &mut txn, &project, old, &new)?;
     }
@@ -68,7 +68,7 @@ fn check_quota_shrink(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> 
         (QuotaResource::Memory, new.memory < running.memory),
     ];
     for (resource, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
-        if quota::limits(request.at, old, resource) {
+        if quota::is_limited(request.state, old, resource) {
             let message =
                 format!("VM \"{}\" is under a quota and cannot shrink while it runs", old.name());
             return Err(Error::conflict(message)
@@ -89,7 +89,7 @@ fn resize(
 ) -> Result<()> {
     let Some(placement) = &old.status.placement else { return Ok(()) };
     let Some(name) = &placement.node else { return Ok(()) };
-    let node = object::expect::<Node>(request.at, None, name.as_str())?;
+    let node = object::expect::<Node>(request.state, None, name.as_str())?;
     let Some(total) = capacity::of(&node) else {
         return Err(Error::unavailable(format!("node \"{name}\" has not reported yet")));
     };
@@ -97,7 +97,7 @@ fn resize(
     // A running guest keeps its resources until it stops.
     let resources = hardware::required_resources(old, &new.spec);
     let size = capacity::charged_size(&node, &resources);
-    let allocated = capacity::allocated(request.at, name.as_str());
+    let allocated = capacity::allocated(request.state, name.as_str());
     if size.memory > placement.memory
         && allocated.memory.0.saturating_sub(placement.memory.0) + size.memory.0 > total.memory.0
     {
@@ -108,7 +108,7 @@ fn resize(
     {
         return Err(capacity::exhausted(&format!("cpu/{name}")).at("spec.cpus"));
     }
-    let share = capacity::reallocate(request.at, &node, &resources, placement, is_live(old));
+    let share = capacity::reallocate(request.state, &node, &resources, placement, is_live(old));
     let share = share.map_err(|misfit| {
         let error = capacity::numa_misfit_error(name.as_str(), misfit);
         let hint = "a running VM can grow only within its NUMA cells; stop it first";
@@ -116,14 +116,14 @@ fn resize(
     })?;
     require_unchanged(txn, None, &node);
     let vm_key = key::object::<Vm>(Some(project.uid), old.name());
-    require_unchanged_record(txn, request.at, &key::section(&vm_key, PLACEMENT));
+    require_unchanged_record(txn, request.state, &key::section(&vm_key, PLACEMENT));
     // A guest that starts concurrently may use more.
-    require_unchanged_record(txn, request.at, &key::section(&vm_key, "runtime"));
+    require_unchanged_record(txn, request.state, &key::section(&vm_key, "runtime"));
     txn.counters.extend(capacity::resize(&node, placement, &share));
     let mut placement = placement.clone();
     share.write(&mut placement);
-    let rows = scheduler::placement_rows(request.at, &vm_key);
-    object::put_section(txn, request.at, &vm_key, PLACEMENT, &placement, rows)
+    let rows = scheduler::placement_rows(request.state, &vm_key);
+    object::put_section(txn, request.state, &vm_key, PLACEMENT, &placement, rows)
 }
 
 /// Rejects changes to NUMA policy and CPU pinning while the guest runs; both are fixed at start.
@@ -155,7 +155,7 @@ fn handle_run_change(
     orders.stop = StopOptions::default();
     if orders != old.status.orders {
         let vm_key = key::object::<Vm>(Some(project.uid), old.name());
-        object::put_section(txn, request.at, &vm_key, ORDERS, &orders, Vec::new())?;
+        object::put_section(txn, request.state, &vm_key, ORDERS, &orders, Vec::new())?;
     }
     Ok(())
 }

@@ -67,7 +67,7 @@ pub(super) fn revoke_unmapped(
 ) -> Result<()> {
     let wanted = mapped_grants(provider, user)?;
     for grant in
-        provider_grants(request.at, user).iter().filter(|grant| !wanted.contains(&grant.spec))
+        provider_grants(request.state, user).iter().filter(|grant| !wanted.contains(&grant.spec))
     {
         txn.merge(Txn {
             frees: false,
@@ -75,7 +75,7 @@ pub(super) fn revoke_unmapped(
         });
     }
     if wanted.is_empty() {
-        session::end_all(txn, request.at, user, |_| true);
+        session::end_all(txn, request.state, user, |_| true);
     }
     Ok(())
 }
@@ -88,12 +88,12 @@ pub(super) fn grant_mapped(
     user: &Object<User>,
 ) -> Result<()> {
     let mut existing: Vec<_> =
-        provider_grants(request.at, user).into_iter().map(|grant| grant.spec).collect();
+        provider_grants(request.state, user).into_iter().map(|grant| grant.spec).collect();
     for spec in mapped_grants(provider, user)? {
         if existing.contains(&spec) {
             continue;
         }
-        let rows = grant::rows(request.at, txn, &spec)?;
+        let rows = grant::rows(request.state, txn, &spec)?;
         let draft = DraftMeta { name: (request.fresh_uid)().to_string(), ..DraftMeta::default() };
         let meta = Meta { owner: owner(provider), ..request.new_meta::<Grant>(txn, draft)? };
         grant::add(request, txn, meta, spec.clone(), rows)?;

@@ -55,7 +55,7 @@ pub fn complete_sign_in(
     address: Option<IpAddr>,
 ) -> Result<(Admitted, String)> {
     let mut txn = Txn::new();
-    let mut user = match find_user(request.at, provider, profile) {
+    let mut user = match find_user(request.state, provider, profile) {
         Some(user) => user,
         None => create_user(request, &mut txn, provider, profile)?,
     };
@@ -75,7 +75,7 @@ pub fn deny_sign_in(
     provider: &Object<Provider>,
     profile: &Profile,
 ) -> Result<Admitted> {
-    let (mut txn, mut user) = (Txn::new(), find_user(request.at, provider, profile));
+    let (mut txn, mut user) = (Txn::new(), find_user(request.state, provider, profile));
     if let Some(user) = &mut user {
         sync_groups(request, &mut txn, provider, profile, user)?;
     }
@@ -116,11 +116,11 @@ fn sync_groups(
     user: &mut Object<User>,
 ) -> Result<()> {
     let user_key = key::object::<User>(None, user.name());
-    if object::expect::<Provider>(request.at, None, provider.name())?.meta != provider.meta {
+    if object::expect::<Provider>(request.state, None, provider.name())?.meta != provider.meta {
         return Err(Error::conflict("the provider was changed meanwhile").hint("sign in again"));
     }
     require_unchanged(txn, None, provider);
-    require_unchanged_record(txn, request.at, &key::section(&user_key, IDENTITY));
+    require_unchanged_record(txn, request.state, &key::section(&user_key, IDENTITY));
     note_sign_in(request, txn, provider)?;
     let mut groups: Vec<_> =
         roles::mappings_for(provider, &profile.groups).map(|it| it.group.clone()).collect();
@@ -135,7 +135,7 @@ fn sync_groups(
         row(index::PROVIDER, &provider.meta.uid),
         row(index::SUBJECT, &subject(provider, profile)),
     ];
-    object::put_section(txn, request.at, &user_key, IDENTITY, &identity, rows)?;
+    object::put_section(txn, request.state, &user_key, IDENTITY, &identity, rows)?;
     user.status.identity = Some(identity);
     roles::revoke_unmapped(request, txn, provider, user)
 }
@@ -158,10 +158,12 @@ fn create_user(
     };
     // An invalid name or e-mail address must not block the sign-in.
     let spec = if user::check(&full).is_ok() { full } else { minimal };
-    let draft =
-        DraftMeta { name: free_name(request.at, provider, &profile.login), ..DraftMeta::default() };
+    let draft = DraftMeta {
+        name: free_name(request.state, provider, &profile.login),
+        ..DraftMeta::default()
+    };
     let meta = Meta { owner: roles::owner(provider), ..request.new_meta::<User>(txn, draft)? };
-    let rows = organization::rows(request.at, txn, spec.organization.as_ref())?;
+    let rows = organization::rows(request.state, txn, spec.organization.as_ref())?;
     let user = Object::<User> { meta, spec, status: UserStatus::default() };
     request.put_new(txn, &user, rows)?;
     Ok(user)

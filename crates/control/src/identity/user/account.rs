@@ -29,7 +29,7 @@ pub fn invite(
     reset: &ResetPassword,
     code_hash: &str,
 ) -> Result<Admitted> {
-    let account = Account::find(request.at, name)?;
+    let account = Account::find(request.state, name)?;
     let Account { user, mut credentials } =
         account.ok_or_else(|| Error::not_found("user", name))?;
     check_has_password(&user)?;
@@ -40,10 +40,10 @@ pub fn invite(
         credentials.second_factor = None;
         txn.deletes.push(section(name, SECOND_FACTOR));
     }
-    credentials.put(&mut txn, request.at, &user)?;
-    clear_failures(&mut txn, request.at, &user);
+    credentials.put(&mut txn, request.state, &user)?;
+    clear_failures(&mut txn, request.state, &user);
     // Revoke tokens too: anyone who was signed in as this user could have created them.
-    session::end_all(&mut txn, request.at, &user, |_| true);
+    session::end_all(&mut txn, request.state, &user, |_| true);
     let meta = DraftMeta {
         name: format!("invitation-{}", (request.fresh_uid)().simple()),
         ..DraftMeta::default()
@@ -57,7 +57,7 @@ pub fn invite(
     };
     token::add(request, &mut txn, Draft { meta, spec }, code_hash)?;
     let text = format!("user \"{name}\" may choose a password");
-    request.note(&mut txn, "user.invited", &user.reference(), text)?;
+    request.record_event(&mut txn, "user.invited", &user.reference(), text)?;
     Ok(Admitted::done(txn))
 }
 
@@ -95,12 +95,12 @@ pub fn accept(
     address: Option<IpAddr>,
 ) -> Result<(Admitted, String)> {
     let mut txn = Txn::new();
-    let (invitation, _) = invited(request.at, request.now, code_hash)?;
+    let (invitation, _) = invited(request.state, request.now, code_hash)?;
     let Account { user, mut credentials } = account.reload(request, &mut txn)?;
     if !credentials.consume(presented) {
         return Err(code_already_used());
     }
-    object::remove(&mut txn, request.at, None, &invitation);
+    object::remove(&mut txn, request.state, None, &invitation);
     set_password(request, &mut txn, &user, credentials, password)?;
     let session = session::open(request, &mut txn, Some(&user), "", address)?;
     Ok((Admitted::done(txn), session))
@@ -115,7 +115,7 @@ pub fn change_password(
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
     let Account { user, credentials } = account.reload(request, &mut txn)?;
-    session::end_all(&mut txn, request.at, &user, |token| {
+    session::end_all(&mut txn, request.state, &user, |token| {
         token.spec.purpose != TokenPurpose::Api && Some(token.name()) != kept
     });
     set_password(request, &mut txn, &user, credentials, password)?;
@@ -130,11 +130,11 @@ fn set_password(
     password: &str,
 ) -> Result<()> {
     let credentials = Credentials { password: Some(password.to_owned()), ..credentials };
-    credentials.put(txn, request.at, user)?;
+    credentials.put(txn, request.state, user)?;
     let user_key = key::object::<User>(None, user.name());
-    object::put_section(txn, request.at, &user_key, PASSWORD, &request.now, Vec::new())?;
+    object::put_section(txn, request.state, &user_key, PASSWORD, &request.now, Vec::new())?;
     let text = format!("user \"{}\" has chosen a password", user.name());
-    request.note(txn, "user.password_chosen", &user.reference(), text)
+    request.record_event(txn, "user.password_chosen", &user.reference(), text)
 }
 
 /// Enables or disables the second factor. The user must present the current one, if any.
@@ -154,7 +154,7 @@ pub fn set_second_factor(
         let user_key = key::object::<User>(None, name);
         object::put_section(
             &mut txn,
-            request.at,
+            request.state,
             &user_key,
             SECOND_FACTOR,
             &request.now,
@@ -166,8 +166,8 @@ pub fn set_second_factor(
         format!("user \"{name}\" signs in without a second factor")
     };
     credentials.second_factor = second_factor;
-    credentials.put(&mut txn, request.at, &user)?;
-    request.note(&mut txn, "user.second_factor", &user.reference(), text)?;
+    credentials.put(&mut txn, request.state, &user)?;
+    request.record_event(&mut txn, "user.second_factor", &user.reference(), text)?;
     Ok(Admitted::done(txn))
 }
 
@@ -177,9 +177,9 @@ pub fn unlock(request: &mut Request<'_>, user: &Object<User>) -> Result<Admitted
     if user.status.lock.is_none() {
         return Ok(Admitted::done(txn));
     }
-    clear_failures(&mut txn, request.at, user);
+    clear_failures(&mut txn, request.state, user);
     let text = format!("user \"{}\" was unlocked", user.name());
-    request.note(&mut txn, "user.unlocked", &user.reference(), text)?;
+    request.record_event(&mut txn, "user.unlocked", &user.reference(), text)?;
     Ok(Admitted::done(txn))
 }
 

@@ -51,7 +51,7 @@ impl Account {
     /// Reads the account again, and fails if it has changed or is locked. Requires that the
     /// credentials are unchanged at commit.
     pub(super) fn reload(&self, request: &Request<'_>, txn: &mut Txn) -> Result<Self> {
-        let found = Self::find(request.at, self.user.name())?;
+        let found = Self::find(request.state, self.user.name())?;
         let same = found.filter(|found| {
             found.user.meta.uid == self.user.meta.uid
                 && found.user.spec == self.user.spec
@@ -63,7 +63,7 @@ impl Account {
         if let Some(until) = same.locked(request.now) {
             return Err(backoff::too_early(until, request.now));
         }
-        require_unchanged_record(txn, request.at, &credentials::key(same.user.meta.uid));
+        require_unchanged_record(txn, request.state, &credentials::key(same.user.meta.uid));
         Ok(same)
     }
 }
@@ -83,15 +83,15 @@ pub fn refuse(
         return Ok(Admitted::done(txn));
     };
     let name = account.user.name();
-    let user = object::expect::<User>(request.at, None, name)?;
+    let user = object::expect::<User>(request.state, None, name)?;
     // Concurrent failures locked the account: respond as for a correct password.
     if let Some(lock) = user.status.lock.as_ref().filter(|lock| lock.until > request.now) {
         return Err(backoff::too_early(lock.until, request.now));
     }
     let lock = backoff::next(user.status.lock.as_ref(), backoff::FREE_FOR_USER, request.now);
     let user_key = key::object::<User>(None, name);
-    require_unchanged_record(&mut txn, request.at, &key::section(&user_key, LOCK));
-    object::put_section(&mut txn, request.at, &user_key, LOCK, &lock, Vec::new())?;
+    require_unchanged_record(&mut txn, request.state, &key::section(&user_key, LOCK));
+    object::put_section(&mut txn, request.state, &user_key, LOCK, &lock, Vec::new())?;
     let (kind, text) = if lock.until > request.now {
         let wait = lock.until.since(request.now) / 1000;
         ("user.locked", format!("sign-in failed for {name}{from}; {name} is locked for {wait} s"))
@@ -116,9 +116,9 @@ pub fn complete_sign_in(
         return Err(code_already_used());
     }
     if *presented != PresentedFactor::Nothing {
-        credentials.put(&mut txn, request.at, &user)?;
+        credentials.put(&mut txn, request.state, &user)?;
     }
-    clear_failures(&mut txn, request.at, &user);
+    clear_failures(&mut txn, request.state, &user);
     let session = session::open(request, &mut txn, Some(&user), "", address)?;
     Ok((Admitted::done(txn), session))
 }

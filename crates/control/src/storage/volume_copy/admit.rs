@@ -8,7 +8,7 @@ use novacron_store::{Txn, object};
 
 use super::{attached_vm, failure, snapshot_of_vm};
 use crate::admission::{
-    ProjectRef, Request, check_alive, require_unchanged, require_unchanged_record,
+    ProjectRef, Request, check_not_deleting, require_unchanged, require_unchanged_record,
 };
 use crate::compute::vm;
 use crate::storage::volume::ATTACHMENT;
@@ -25,12 +25,12 @@ pub(crate) fn resolve_source(
 ) -> Result<Option<Copying>> {
     let Some(source) = spec.source.clone() else { return Ok(None) };
     let field = format!("{path}.source.volume");
-    let found = object::get::<Volume>(request.at, Some(project.uid), source.volume.as_str())?;
+    let found = object::get::<Volume>(request.state, Some(project.uid), source.volume.as_str())?;
     let found = found.ok_or_else(|| {
         Error::invalid(&field, format!("volume \"{}\" does not exist", source.volume))
             .hint("list volumes with `novacron volume list`")
     })?;
-    check_alive(&found).map_err(|error| error.at(&field))?;
+    check_not_deleting(&found).map_err(|error| error.at(&field))?;
     if let Some(error) = failure(&found) {
         return Err(error.at(field));
     }
@@ -93,9 +93,9 @@ fn require_idle(
     field: &str,
 ) -> Result<()> {
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
-    require_unchanged_record(txn, request.at, &key::section(&volume_key, ATTACHMENT));
-    let Some(vm) = attached_vm(request.at, project, volume)? else { return Ok(()) };
-    check_alive(&vm).map_err(|error| error.at(field))?;
+    require_unchanged_record(txn, request.state, &key::section(&volume_key, ATTACHMENT));
+    let Some(vm) = attached_vm(request.state, project, volume)? else { return Ok(()) };
+    check_not_deleting(&vm).map_err(|error| error.at(field))?;
     require_unchanged(txn, Some(project.uid), &vm);
     check_stopped(&vm).map_err(|error| error.at(field))
 }
@@ -127,16 +127,16 @@ fn resolve_snapshot(
     let short = source.snapshot.as_ref().map_or("", |name| name.as_str());
     let name = volume.name();
     check_format(volume, &field)?;
-    let Some(vm) = attached_vm(request.at, project, volume)? else {
+    let Some(vm) = attached_vm(request.state, project, volume)? else {
         let message = format!("volume \"{name}\" is not attached to a VM and has no snapshots");
         return Err(Error::conflict(message).at(field).hint("copy it without naming a snapshot"));
     };
-    check_alive(&vm).map_err(|error| error.at(&field))?;
+    check_not_deleting(&vm).map_err(|error| error.at(&field))?;
     require_unchanged(txn, Some(project.uid), &vm);
     let full = format!("{}.{short}", vm.name());
-    let snapshot = snapshot_of_vm(request.at, project, &vm, &full)?;
+    let snapshot = snapshot_of_vm(request.state, project, &vm, &full)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found(Snapshot::KIND, &full).at(&field))?;
-    check_alive(&snapshot).map_err(|error| error.at(&field))?;
+    check_not_deleting(&snapshot).map_err(|error| error.at(&field))?;
     if snapshot.status.state != SnapshotState::Ready {
         return Err(Error::conflict(format!("snapshot \"{full}\" is not ready")).at(field));
     }
