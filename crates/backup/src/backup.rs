@@ -1,0 +1,264 @@
+//! Creating a backup: reading the disks, storing new chunks, and committing the manifest.
+
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Instant, SystemTime};
+
+use futures::{StreamExt, stream};
+
+use crate::chunk::{CHUNK_SIZE, ChunkId, Encoder, is_zero};
+use crate::error::optional;
+use crate::fetch::{BATCH, PARALLEL_BATCHES};
+use crate::index::Index;
+use crate::key::Cipher;
+use crate::manifest::{AttachmentInfo, ChunkMap, DiskInfo, Manifest, Statistics, StoredBackup};
+use crate::pack::PackWriter;
+use crate::session::Session;
+use crate::{BlockSource, Error, Namespace, Result, Transfer};
+use plan::DiskPlan;
+
+const ATTACHMENTS_MAX: usize = 32 << 20;
+
+/// The contents of a new backup. Clones share the disks.
+#[derive(Clone)]
+pub struct BackupRequest {
+    /// Unique in the namespace: 1 to 128 letters, digits, hyphens and underscores.
+    pub id: String,
+    /// The instant that the disks show, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// Identifies the machine across renames.
+    pub source_id: String,
+    pub source_name: String,
+    pub disks: Vec<DiskInput>,
+    /// Small files by name, at most 32 MiB in total. They are not deduplicated.
+    pub attachments: BTreeMap<String, Vec<u8>>,
+    /// Returned in every listing, so keep it small.
+    pub metadata: serde_json::Value,
+}
+
+#[derive(Clone)]
+pub struct DiskInput {
+    pub name: String,
+    pub source: Arc<dyn BlockSource>,
+    /// Without this, all allocated data is read. Only new chunks are stored in either case.
+    pub incremental: Option<Incremental>,
+}
+
+/// The changes to a disk since an earlier backup.
+#[derive(Debug, Clone)]
+pub struct Incremental {
+    /// A backup with the same source id and a disk of the same name.
+    pub parent: String,
+    /// Every byte range written or discarded since the parent, in any order and alignment.
+    /// Space added by growing the disk need not be listed.
+    pub dirty: Vec<Range<u64>>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct BackupOutcome {
+    pub manifest: Manifest,
+    /// False if a backup with this id existed. It then shows the disks as an earlier attempt read
+    /// them, so change tracking must continue from that attempt's instant.
+    pub created: bool,
+}
+
+impl BackupRequest {
+    /// A request for the current time, without disks, attachments or metadata.
+    pub fn new(id: &str, source_id: &str, source_name: &str) -> Self {
+        Self {
+            id: id.into(),
+            time_ms: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
+            source_id: source_id.into(),
+            source_name: source_name.into(),
+            disks: Vec::new(),
+            attachments: BTreeMap::new(),
+            metadata: serde_json::Value::Null,
+        }
+    }
+
+    fn validate(&self) -> Result<()> {
+        let mut names = BTreeSet::new();
+        if let Some(disk) = self.disks.iter().find(|disk| !names.insert(&disk.name)) {
+            return Err(Error::Invalid(format!("two disks are named \"{}\"", disk.name)));
+        }
+        if self.attachments.values().map(Vec::len).sum::<usize>() > ATTACHMENTS_MAX {
+            return Err(Error::Invalid("the backup's attachments exceed 32 MiB".into()));
+        }
+        Ok(())
+    }
+
+    fn existing(&self, manifest: Manifest) -> Result<BackupOutcome> {
+        if manifest.source_id == self.source_id {
+            return Ok(BackupOutcome { manifest, created: false });
+        }
+        Err(Error::Invalid(format!(
+            "backup \"{}\" exists and belongs to \"{}\"; choose another id",
+            self.id, manifest.source_name
+        )))
+    }
+
+    fn manifest(&self, maps: &[ChunkMap], statistics: Statistics) -> Manifest {
+        let disks = self.disks.iter().zip(maps).map(|(disk, map)| DiskInfo {
+            name: disk.name.clone(),
+            size: disk.source.size(),
+            chunks: map.len() as u64,
+            parent: disk.incremental.as_ref().map(|incremental| incremental.parent.clone()),
+        });
+        let attachments = self
+            .attachments
+            .iter()
+            .map(|(name, data)| AttachmentInfo { name: name.clone(), size: data.len() as u64 });
+        let mut manifest = Manifest {
+            id: self.id.clone(),
+            time_ms: self.time_ms,
+            source_id: self.source_id.clone(),
+            source_name: self.source_name.clone(),
+            disks: disks.collect(),
+            attachments: attachments.collect(),
+            metadata: self.metadata.clone(),
+            statistics,
+        };
+        manifest.statistics.stored_bytes += manifest.section_sizes().iter().sum::<u64>();
+        manifest
+    }
+}
+
+impl DiskInput {
+    /// A disk without a parent.
+    pub fn full(name: &str, source: Arc<dyn BlockSource>) -> Self {
+        Self { name: name.into(), source, incremental: None }
+    }
+}
+
+impl Namespace {
+    /// Creates a backup, or returns the existing one with the same id and source.
+    ///
+    /// The backup is either complete or absent, also after an error, a crash or cancellation.
+    /// On [`Error::ParentUnusable`], repeat the request without [`DiskInput::incremental`].
+    pub async fn backup(
+        &self,
+        request: BackupRequest,
+        transfer: &Transfer,
+    ) -> Result<BackupOutcome> {
+        let started = Instant::now();
+        request.validate()?;
+        if let Some(manifest) = optional(self.manifest(&request.id).await)? {
+            return request.existing(manifest);
+        }
+        let mut session = Session::begin(self).await?;
+        let index = Index::load(self, None).await?;
+        let mut plans = Vec::new();
+        for disk in &request.disks {
+            plans.push(DiskPlan::new(self, &index, &request.source_id, disk).await?);
+        }
+        transfer.progress.add_total(plans.iter().map(DiskPlan::read_bytes).sum());
+
+        let chunker =
+            Arc::new(Chunker { cipher: self.cipher.clone(), index, new: Mutex::default() });
+        let mut writer = PackWriter::new(self, &session, transfer);
+        let mut statistics = Statistics::default();
+        let mut maps = Vec::new();
+        for plan in plans {
+            maps.push(store_disk(plan, &chunker, &mut writer, &mut statistics, transfer).await?);
+        }
+        drop(chunker);
+        writer.flush().await?;
+
+        statistics.stored_bytes = writer.stored_bytes;
+        statistics.duration_ms = started.elapsed().as_millis() as u64;
+        let manifest = request.manifest(&maps, statistics);
+        let object = StoredBackup::encode(&self.cipher, &manifest, maps, &request.attachments)?;
+        let created = session.commit(&request.id, object).await?;
+        session.finish().await;
+        if created {
+            Ok(BackupOutcome { manifest, created })
+        } else {
+            request.existing(self.manifest(&request.id).await?)
+        }
+    }
+}
+
+async fn store_disk(
+    plan: DiskPlan,
+    chunker: &Arc<Chunker>,
+    writer: &mut PackWriter,
+    statistics: &mut Statistics,
+    transfer: &Transfer,
+) -> Result<ChunkMap> {
+    let DiskPlan { source, inherited: mut map, reads } = plan;
+    let step = BATCH as u64 * CHUNK_SIZE;
+    let pieces = reads.into_iter().flat_map(move |range| {
+        let end = range.end;
+        range.step_by(step as usize).map(move |start| start..end.min(start + step))
+    });
+    let chunker = chunker.clone();
+    let mut batches = stream::iter(pieces)
+        .map(move |range| read_batch(source.clone(), chunker.clone(), range))
+        .buffered(PARALLEL_BATCHES)
+        .boxed();
+    while let Some(batch) = batches.next().await {
+        let batch = batch?;
+        for (id, blob) in &batch.blobs {
+            writer.add(id, blob).await?;
+        }
+        map.extend(batch.map);
+        statistics.read_bytes += batch.read_bytes;
+        statistics.new_bytes += batch.new_bytes;
+        transfer.progress.add_done(batch.read_bytes);
+    }
+    map.sort_by_key(|(number, _)| *number);
+    Ok(map)
+}
+
+async fn read_batch(
+    source: Arc<dyn BlockSource>,
+    chunker: Arc<Chunker>,
+    range: Range<u64>,
+) -> Result<Batch> {
+    let length = (range.end - range.start) as usize;
+    let data = source.read_at(range.start, length).await?;
+    if data.len() != length {
+        return Err(Error::Disk(format!("a read of {length} bytes returned {}", data.len())));
+    }
+    tokio::task::spawn_blocking(move || chunker.split(range.start / CHUNK_SIZE, &data)).await?
+}
+
+#[derive(Default)]
+struct Batch {
+    map: ChunkMap,
+    blobs: Vec<(ChunkId, Vec<u8>)>,
+    read_bytes: u64,
+    new_bytes: u64,
+}
+
+/// Hashes chunks and encodes the new ones, on many threads.
+struct Chunker {
+    cipher: Cipher,
+    index: Index,
+    /// The chunks that this backup stores.
+    new: Mutex<HashSet<ChunkId>>,
+}
+
+impl Chunker {
+    fn split(&self, first: u64, data: &[u8]) -> Result<Batch> {
+        let mut encoder = Encoder::new(&self.cipher)?;
+        let mut batch = Batch { read_bytes: data.len() as u64, ..Batch::default() };
+        for (chunk, number) in data.chunks(CHUNK_SIZE as usize).zip(first..) {
+            if is_zero(chunk) {
+                continue;
+            }
+            let id = self.cipher.chunk_id(chunk);
+            batch.map.push((number, id));
+            if !self.index.is_usable(&id)
+                && self.new.lock().unwrap_or_else(PoisonError::into_inner).insert(id)
+            {
+                batch.blobs.push((id, encoder.encode(&id, chunk)?));
+                batch.new_bytes += chunk.len() as u64;
+            }
+        }
+        Ok(batch)
+    }
+}

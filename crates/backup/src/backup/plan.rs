@@ -1,0 +1,111 @@
+//! Decides which chunks of a disk are read and which are inherited from the parent.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::{DiskInput, Incremental};
+use crate::block::push_merged;
+use crate::chunk::CHUNK_SIZE;
+use crate::index::Index;
+use crate::manifest::{ChunkMap, StoredBackup};
+use crate::{BlockSource, Error, Namespace, Result};
+
+/// Reading a shorter range is cheaper than asking whether it is allocated.
+const ALLOCATION_QUERY_MIN: u64 = 1 << 20;
+
+pub(super) struct DiskPlan {
+    pub source: Arc<dyn BlockSource>,
+    pub inherited: ChunkMap,
+    /// Sorted, disjoint byte ranges of whole chunks.
+    pub reads: Vec<Range<u64>>,
+}
+
+impl DiskPlan {
+    pub async fn new(
+        namespace: &Namespace,
+        index: &Index,
+        source_id: &str,
+        disk: &DiskInput,
+    ) -> Result<Self> {
+        let size = disk.source.size();
+        let (inherited, changed) = match &disk.incremental {
+            Some(incremental) => inherit(namespace, index, source_id, disk, incremental).await?,
+            None => (Vec::new(), std::iter::once(0..size).collect()),
+        };
+        let mut reads = Vec::new();
+        for range in changed {
+            if range.end - range.start < ALLOCATION_QUERY_MIN {
+                reads.push(range);
+                continue;
+            }
+            for extent in disk.source.allocated(range.clone()).await? {
+                reads.push(extent.start.max(range.start)..extent.end.min(range.end));
+            }
+        }
+        Ok(Self { source: disk.source.clone(), inherited, reads: whole_chunks(reads, size) })
+    }
+
+    pub fn read_bytes(&self) -> u64 {
+        self.reads.iter().map(|range| range.end - range.start).sum()
+    }
+}
+
+/// Returns the parent's unchanged chunks, and the ranges that may differ from the parent.
+async fn inherit(
+    namespace: &Namespace,
+    index: &Index,
+    source_id: &str,
+    disk: &DiskInput,
+    incremental: &Incremental,
+) -> Result<(ChunkMap, Vec<Range<u64>>)> {
+    let unusable = |reason: &str| Error::ParentUnusable {
+        parent: incremental.parent.clone(),
+        reason: reason.into(),
+    };
+    let explain = |error: Error| match error {
+        Error::NotFound(what) => unusable(&format!("{what} does not exist")),
+        Error::Damaged(_) => unusable("it is damaged"),
+        other => other,
+    };
+    let parent = StoredBackup::open(namespace, &incremental.parent).await.map_err(explain)?;
+    if parent.manifest.source_id != source_id {
+        return Err(unusable("it is a backup of another source"));
+    }
+    let number = parent.disk_number(&disk.name).map_err(explain)?;
+    let (old_size, size) = (parent.manifest.disks[number].size, disk.source.size());
+    if size < old_size {
+        return Err(unusable(&format!("disk \"{}\" has shrunk", disk.name)));
+    }
+    let mut dirty = incremental.dirty.clone();
+    if let Some(range) = dirty.iter().find(|range| range.start > range.end || range.end > size) {
+        return Err(Error::Invalid(format!(
+            "dirty range {range:?} is outside disk \"{}\" of {size} bytes",
+            disk.name
+        )));
+    }
+    dirty.push(old_size..size);
+    let changed = whole_chunks(dirty, size);
+
+    let mut map = parent.read_map(namespace, number).await.map_err(explain)?;
+    map.retain(|(number, _)| {
+        let offset = number * CHUNK_SIZE;
+        let next = changed.partition_point(|range| range.end <= offset);
+        changed.get(next).is_none_or(|range| offset < range.start)
+    });
+    if !map.iter().all(|(_, id)| index.is_usable(id)) {
+        return Err(unusable("some of its data is missing, damaged or about to be pruned"));
+    }
+    Ok((map, changed))
+}
+
+/// Widens ranges to chunk boundaries, and sorts and merges them.
+fn whole_chunks(mut ranges: Vec<Range<u64>>, size: u64) -> Vec<Range<u64>> {
+    ranges.retain(|range| !range.is_empty());
+    ranges.sort_unstable_by_key(|range| range.start);
+    let mut merged = Vec::new();
+    for range in ranges {
+        let start = range.start - range.start % CHUNK_SIZE;
+        push_merged(&mut merged, start..range.end.next_multiple_of(CHUNK_SIZE).min(size));
+    }
+    merged
+}

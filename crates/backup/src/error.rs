@@ -1,0 +1,56 @@
+//! The errors of the backup engine.
+
+/// The result of an operation of the backup engine.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why an operation failed. No error damages an earlier backup.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("the repository is full ({0}); prune it or add space")]
+    Full(String),
+    #[error("the repository is unreachable ({0}); check its address, the network and the mount")]
+    Unreachable(String),
+    #[error("access to the repository is denied ({0}); check the credentials and permissions")]
+    Denied(String),
+    /// Any other failure of the storage back end.
+    #[error("the repository's storage failed: {0}")]
+    Storage(String),
+    #[error("{0} is not a backup repository; check the location and that it is mounted")]
+    NotRepository(String),
+    #[error("the repository has format version {0}; upgrade NovaCron to use it")]
+    NewerFormat(u32),
+    #[error("the key matches no project in {0}; use the key exported for this repository")]
+    WrongKey(String),
+    #[error("{0} does not exist")]
+    NotFound(String),
+    #[error("{0} is damaged; verify the repository to find the affected backups")]
+    Damaged(String),
+    /// Returned before any disk is read. Repeat the backup without a parent.
+    #[error("backup \"{parent}\" cannot be the base of an incremental backup: {reason}")]
+    ParentUnusable { parent: String, reason: String },
+    #[error("the operation stalled for so long that its lease expired; run it again")]
+    LeaseExpired,
+    /// The request is malformed.
+    #[error("{0}")]
+    Invalid(String),
+    /// The disk that is backed up or restored failed.
+    #[error("disk I/O failed: {0}")]
+    Disk(String),
+    #[error("internal error in the backup engine: {0}")]
+    Internal(String),
+}
+
+impl From<tokio::task::JoinError> for Error {
+    fn from(error: tokio::task::JoinError) -> Self {
+        Self::Internal(error.to_string())
+    }
+}
+
+/// Turns [`Error::NotFound`] into `None`.
+pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(Error::NotFound(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
+}

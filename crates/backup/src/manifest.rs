@@ -1,0 +1,275 @@
+//! The backup object: a manifest, a chunk map per disk, and the attachments.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes};
+use futures::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+
+use crate::chunk::ChunkId;
+use crate::key::{Cipher, SEAL_OVERHEAD};
+use crate::repository::BACKUPS;
+use crate::{Error, Namespace, Result};
+
+const MAP_ROW_SIZE: usize = 24;
+/// The first read of a backup object. It holds the whole manifest unless the metadata is large.
+const FIRST_READ: u64 = 8 << 10;
+const MANIFEST_MAX: usize = 16 << 20;
+
+/// The chunks of a disk that are not all zeros, sorted by chunk number.
+pub(crate) type ChunkMap = Vec<(u64, ChunkId)>;
+
+/// The description of a backup. Every backup can be restored without any other.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub id: String,
+    /// The instant that the backup captures, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    pub source_id: String,
+    pub source_name: String,
+    pub disks: Vec<DiskInfo>,
+    pub attachments: Vec<AttachmentInfo>,
+    /// Defined by the caller.
+    pub metadata: serde_json::Value,
+    pub statistics: Statistics,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskInfo {
+    pub name: String,
+    /// In bytes.
+    pub size: u64,
+    /// The number of chunks that are not all zeros.
+    pub chunks: u64,
+    /// The base of an incremental backup. It is informational, and may have been deleted.
+    pub parent: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttachmentInfo {
+    pub name: String,
+    /// In bytes.
+    pub size: u64,
+}
+
+/// The work that created a backup.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Statistics {
+    /// Read from the disks.
+    pub read_bytes: u64,
+    /// Not yet in the repository, before compression.
+    pub new_bytes: u64,
+    /// Added to the repository, apart from the manifest itself.
+    pub stored_bytes: u64,
+    pub duration_ms: u64,
+}
+
+/// The backups of a namespace.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Listing {
+    /// Oldest first.
+    pub backups: Vec<Manifest>,
+    /// The ids of the backups whose manifest is unreadable.
+    pub damaged: Vec<String>,
+}
+
+impl Manifest {
+    /// The stored sizes of the sections after the manifest: the maps, then the attachments.
+    pub(crate) fn section_sizes(&self) -> Vec<u64> {
+        let maps = self.disks.iter().map(|disk| disk.chunks * MAP_ROW_SIZE as u64);
+        let attachments = self.attachments.iter().map(|attachment| attachment.size);
+        maps.chain(attachments).map(|size| size + SEAL_OVERHEAD as u64).collect()
+    }
+}
+
+/// A backup object whose manifest has been read.
+pub(crate) struct StoredBackup {
+    pub manifest: Manifest,
+    /// The salt of the sealed manifest, which binds the sections to it.
+    binding: Vec<u8>,
+    sections: Vec<Range<u64>>,
+}
+
+impl StoredBackup {
+    pub fn encode(
+        cipher: &Cipher,
+        manifest: &Manifest,
+        maps: Vec<ChunkMap>,
+        attachments: &BTreeMap<String, Vec<u8>>,
+    ) -> Result<Bytes> {
+        let json = serde_json::to_vec(manifest).map_err(|e| Error::Internal(e.to_string()))?;
+        // JSON can be nested more deeply than the parser accepts.
+        if json.len() > MANIFEST_MAX || serde_json::from_slice::<Manifest>(&json).is_err() {
+            return Err(Error::Invalid("the backup's metadata is too large or too deep".into()));
+        }
+        let header = cipher.seal(manifest_context(&manifest.id).as_bytes(), &[&json])?;
+        let sections: u64 = manifest.section_sizes().iter().sum();
+        let mut object = Vec::with_capacity(4 + header.len() + sections as usize);
+        object.put_u32_le(header.len() as u32);
+        object.put_slice(&header);
+        let maps = maps.into_iter().map(|map| {
+            let mut rows = Vec::with_capacity(map.len() * MAP_ROW_SIZE);
+            for (number, id) in map {
+                rows.put_u64_le(number);
+                rows.put_slice(&id);
+            }
+            rows
+        });
+        for (number, section) in maps.chain(attachments.values().cloned()).enumerate() {
+            object.put_slice(&cipher.seal(&section_context(&header[..24], number), &[&section])?);
+        }
+        Ok(object.into())
+    }
+
+    pub async fn open(namespace: &Namespace, id: &str) -> Result<Self> {
+        validate_id(id)?;
+        let mut start = read_range(namespace, id, 0..FIRST_READ).await?;
+        let length = start.first_chunk().map(|bytes| u32::from_le_bytes(*bytes) as usize);
+        let length = length.filter(|length| *length <= MANIFEST_MAX + SEAL_OVERHEAD);
+        let end = 4 + length.ok_or_else(|| damaged(id))?;
+        if end > start.len() {
+            start = read_range(namespace, id, 0..end as u64).await?;
+        }
+        let header = start.get(4..end).ok_or_else(|| damaged(id))?;
+        let json = namespace.cipher.open(manifest_context(id).as_bytes(), header);
+        let manifest: Manifest =
+            json.and_then(|json| serde_json::from_slice(&json).ok()).ok_or_else(|| damaged(id))?;
+        let mut offset = end as u64;
+        let mut sections = Vec::new();
+        for size in manifest.section_sizes() {
+            sections.push(offset..offset + size);
+            offset += size;
+        }
+        Ok(Self { manifest, binding: header[..24].to_vec(), sections })
+    }
+
+    pub fn disk_number(&self, name: &str) -> Result<usize> {
+        let number = self.manifest.disks.iter().position(|disk| disk.name == name);
+        number.ok_or_else(|| self.not_found("disk", name))
+    }
+
+    pub async fn read_map(&self, namespace: &Namespace, disk: usize) -> Result<ChunkMap> {
+        self.decode_map(&self.read_section(namespace, disk).await?)
+    }
+
+    /// Reads and authenticates the whole object. Returns it with the ids of all its chunks.
+    pub async fn read_all(&self, namespace: &Namespace) -> Result<(Bytes, Vec<ChunkId>)> {
+        let id = &self.manifest.id;
+        let object = namespace.get_object(BACKUPS, id, None).await?;
+        let mut chunks = Vec::new();
+        for (number, range) in self.sections.iter().enumerate() {
+            let blob = object.get(range.start as usize..range.end as usize).unwrap_or_default();
+            let section = self.open_section(namespace, number, blob)?;
+            if number < self.manifest.disks.len() {
+                chunks.extend(self.decode_map(&section)?.into_iter().map(|(_, id)| id));
+            }
+        }
+        Ok((object, chunks))
+    }
+
+    async fn read_section(&self, namespace: &Namespace, number: usize) -> Result<Vec<u8>> {
+        let blob = read_range(namespace, &self.manifest.id, self.sections[number].clone()).await?;
+        self.open_section(namespace, number, &blob)
+    }
+
+    fn open_section(&self, namespace: &Namespace, number: usize, blob: &[u8]) -> Result<Vec<u8>> {
+        let section = namespace.cipher.open(&section_context(&self.binding, number), blob);
+        section.ok_or_else(|| damaged(&self.manifest.id))
+    }
+
+    fn decode_map(&self, section: &[u8]) -> Result<ChunkMap> {
+        let rows = section.chunks(MAP_ROW_SIZE).map(|row| {
+            let (number, id) = row.split_first_chunk::<8>()?;
+            Some((u64::from_le_bytes(*number), ChunkId::try_from(id).ok()?))
+        });
+        rows.collect::<Option<_>>().ok_or_else(|| damaged(&self.manifest.id))
+    }
+
+    fn not_found(&self, kind: &str, name: &str) -> Error {
+        Error::NotFound(format!("{kind} \"{name}\" of backup \"{}\"", self.manifest.id))
+    }
+}
+
+impl Namespace {
+    /// Lists the backups. Reads only their manifests.
+    pub async fn list(&self) -> Result<Listing> {
+        let mut listing = Listing::default();
+        let mut manifests = stream::iter(self.backup_ids().await?)
+            .map(|id| async move { (self.manifest(&id).await, id) })
+            .buffered(32);
+        while let Some((manifest, id)) = manifests.next().await {
+            match manifest {
+                Ok(manifest) => listing.backups.push(manifest),
+                Err(Error::NotFound(_)) => {}
+                Err(Error::Damaged(_)) => listing.damaged.push(id),
+                Err(error) => return Err(error),
+            }
+        }
+        listing.backups.sort_by_key(|manifest| manifest.time_ms);
+        Ok(listing)
+    }
+
+    /// Reads the manifest of one backup.
+    pub async fn manifest(&self, id: &str) -> Result<Manifest> {
+        Ok(StoredBackup::open(self, id).await?.manifest)
+    }
+
+    /// Reads an attachment of a backup.
+    pub async fn attachment(&self, id: &str, name: &str) -> Result<Vec<u8>> {
+        let backup = StoredBackup::open(self, id).await?;
+        let number = backup.manifest.attachments.iter().position(|each| each.name == name);
+        let number = number.ok_or_else(|| backup.not_found("attachment", name))?;
+        backup.read_section(self, backup.manifest.disks.len() + number).await
+    }
+
+    /// Deletes a backup if it exists. [`Self::prune`] frees the space.
+    pub async fn delete(&self, id: &str) -> Result<()> {
+        validate_id(id)?;
+        self.check_present().await?;
+        self.delete_object(BACKUPS, id).await
+    }
+
+    pub(crate) async fn backup_ids(&self) -> Result<Vec<String>> {
+        self.check_present().await?;
+        let names = self.list_objects(BACKUPS).await?.into_iter().map(|object| object.name);
+        Ok(names.filter(|name| validate_id(name).is_ok()).collect())
+    }
+
+    /// The chunks that a backup refers to, after authenticating its whole object.
+    pub(crate) async fn chunks_of(&self, id: &str) -> Result<Vec<ChunkId>> {
+        Ok(StoredBackup::open(self, id).await?.read_all(self).await?.1)
+    }
+}
+
+fn validate_id(id: &str) -> Result<()> {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    if (1..=128).contains(&id.len()) && id.chars().all(allowed) {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!(
+        "backup id {id:?} must consist of 1 to 128 letters, digits, hyphens and underscores"
+    )))
+}
+
+async fn read_range(namespace: &Namespace, id: &str, range: Range<u64>) -> Result<Bytes> {
+    match namespace.get_object(BACKUPS, id, Some(range)).await {
+        Err(Error::NotFound(_)) => {
+            namespace.check_present().await?;
+            Err(Error::NotFound(format!("backup \"{id}\"")))
+        }
+        other => other,
+    }
+}
+
+fn damaged(id: &str) -> Error {
+    Error::Damaged(format!("backup \"{id}\""))
+}
+
+fn manifest_context(id: &str) -> String {
+    format!("backup manifest {id}")
+}
+
+fn section_context(binding: &[u8], number: usize) -> Vec<u8> {
+    [binding, &(number as u32).to_le_bytes()].concat()
+}

@@ -1,0 +1,178 @@
+//! An NBD client for reading a disk, its allocation and a dirty bitmap.
+
+use std::fmt;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+use tokio::sync::mpsc;
+
+use super::client_handshake::{Export, negotiate};
+use super::protocol::{BASE_ALLOCATION, Request, STATE_DIRTY, STATE_ZERO, command, send};
+use super::replies::{Outstanding, Reply};
+use crate::block::{checked_range, push_merged};
+use crate::{BlockSource, Error, Result};
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+const STATUS_LENGTH_MAX: u64 = 1 << 30;
+
+/// A connection to one export. Concurrent reads are pipelined. Dropping it disconnects.
+pub struct NbdClient {
+    name: String,
+    export: Export,
+    bitmap_context: Option<u32>,
+    outstanding: Arc<Outstanding>,
+    requests: mpsc::UnboundedSender<Request>,
+}
+
+impl NbdClient {
+    /// Like [`Self::connect`], over a Unix socket.
+    pub async fn connect_unix(path: &Path, export: &str, bitmap: Option<&str>) -> Result<Self> {
+        let stream = UnixStream::connect(path).await;
+        let stream = stream.map_err(|e| failure(export, format!("{}: {e}", path.display())))?;
+        Self::connect(stream, export, bitmap).await
+    }
+
+    /// Opens an export. Fails with [`Error::NotFound`] if it does not offer the dirty `bitmap`.
+    pub async fn connect<S>(mut stream: S, export: &str, bitmap: Option<&str>) -> Result<Self>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let name = export.to_owned();
+        let mut contexts = vec![BASE_ALLOCATION.to_owned()];
+        contexts.extend(bitmap.map(|bitmap| format!("qemu:dirty-bitmap:{bitmap}")));
+        let export =
+            tokio::time::timeout(HANDSHAKE_TIMEOUT, negotiate(&mut stream, &name, &contexts))
+                .await
+                .map_err(|_| failure(&name, "the handshake timed out"))?
+                .map_err(|error| failure(&name, error))?;
+        let bitmap_context = contexts.get(1).and_then(|name| export.contexts.get(name)).copied();
+        let outstanding = Arc::new(Outstanding::default());
+        let (requests, queue) = mpsc::unbounded_channel();
+        tokio::spawn(run_connection(stream, queue, outstanding.clone()));
+        if let (Some(bitmap), None) = (bitmap, bitmap_context) {
+            let what = format!("dirty bitmap \"{bitmap}\" of NBD export \"{name}\"");
+            return Err(Error::NotFound(what));
+        }
+        Ok(Self { name, export, bitmap_context, outstanding, requests })
+    }
+
+    /// The byte ranges that are set in the bitmap named when connecting.
+    pub async fn dirty_ranges(&self) -> Result<Vec<Range<u64>>> {
+        let context = self
+            .bitmap_context
+            .ok_or_else(|| Error::Invalid("the NBD connection has no dirty bitmap".into()))?;
+        self.select_ranges(context, 0..self.export.size, |flags| flags & STATE_DIRTY != 0).await
+    }
+
+    async fn select_ranges(
+        &self,
+        context: u32,
+        range: Range<u64>,
+        select: fn(u32) -> bool,
+    ) -> Result<Vec<Range<u64>>> {
+        let Range { start: mut at, end } = self.align(&range);
+        let mut selected = Vec::new();
+        while at < end {
+            let length = (end - at).min(STATUS_LENGTH_MAX);
+            let mut reply = self.request(command::BLOCK_STATUS, at, length).await?;
+            let extents = reply.extents.remove(&context).unwrap_or_default();
+            if extents.is_empty() || extents.iter().any(|(length, _)| *length == 0) {
+                return Err(failure(&self.name, "the server sent an empty block status"));
+            }
+            // A reply may cover less than the request, and its last extent may cover more.
+            for (length, flags) in extents {
+                let next = at + u64::from(length);
+                if select(flags) {
+                    push_merged(&mut selected, at.max(range.start)..next.min(range.end));
+                }
+                at = next;
+            }
+        }
+        Ok(selected)
+    }
+
+    fn align(&self, range: &Range<u64>) -> Range<u64> {
+        let Export { block_min, size, .. } = self.export;
+        range.start - range.start % block_min
+            ..range.end.min(size).next_multiple_of(block_min).min(size)
+    }
+
+    async fn request(&self, command: u16, offset: u64, length: u64) -> Result<Reply> {
+        let mut request = Request { command, offset, length: length as u32, ..Request::default() };
+        let reply = self.outstanding.register(&mut request);
+        // If the connection has closed, `reply` fails.
+        let _ = self.requests.send(request);
+        let outcome = reply.await.unwrap_or_else(|_| Err(self.outstanding.close_reason()));
+        outcome.map_err(|why| failure(&self.name, format!("at offset {offset}, {why}")))
+    }
+}
+
+#[async_trait]
+impl BlockSource for NbdClient {
+    fn size(&self) -> u64 {
+        self.export.size
+    }
+
+    async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
+        let Range { start, end } = self.align(&checked_range(offset, length as u64, self.size())?);
+        let mut data = Vec::new();
+        for at in (start..end).step_by(self.export.payload_max as usize) {
+            let piece =
+                self.request(command::READ, at, self.export.payload_max.min(end - at)).await?;
+            if data.is_empty() {
+                data = piece.data;
+            } else {
+                data.extend_from_slice(&piece.data);
+            }
+        }
+        let skip = (offset - start) as usize;
+        Ok(Bytes::from(data).slice(skip..skip + length))
+    }
+
+    async fn allocated(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
+        match self.export.contexts.get(BASE_ALLOCATION) {
+            // Only the zero flag says anything about the content: a hole need not read as zeros.
+            Some(id) => self.select_ranges(*id, range, |flags| flags & STATE_ZERO == 0).await,
+            None => Ok(vec![range]),
+        }
+    }
+}
+
+impl fmt::Debug for NbdClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "NbdClient({:?}, {:?})", self.name, self.export)
+    }
+}
+
+fn failure(export: &str, why: impl fmt::Display) -> Error {
+    Error::Disk(format!("NBD export \"{export}\": {why}"))
+}
+
+/// Owns the stream, so that a cancelled caller never leaves half a message on it.
+async fn run_connection(
+    stream: impl AsyncRead + AsyncWrite,
+    mut queue: mpsc::UnboundedReceiver<Request>,
+    outstanding: Arc<Outstanding>,
+) {
+    let (reader, mut writer) = tokio::io::split(stream);
+    let transmit = async {
+        while let Some(request) = queue.recv().await {
+            send(&mut writer, &request.encode()).await?;
+        }
+        let disconnect = Request { command: command::DISCONNECT, ..Request::default() };
+        send(&mut writer, &disconnect.encode()).await?;
+        writer.shutdown().await
+    };
+    let result = tokio::select! {
+        result = transmit => result,
+        result = outstanding.receive(BufReader::new(reader)) => result,
+    };
+    outstanding.close(&result.err().unwrap_or_else(|| io::ErrorKind::NotConnected.into()));
+}

@@ -1,0 +1,186 @@
+//! Receives an NBD server's replies, and matches them with the client's outstanding requests.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Buf;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::sync::oneshot;
+
+use super::protocol::{
+    PAYLOAD_MAX, Request, SIMPLE_REPLY_MAGIC, STRUCTURED_REPLY_MAGIC, chunk, command, ensure,
+    read_sized, violation,
+};
+
+/// A complete, successful reply.
+#[derive(Default)]
+pub struct Reply {
+    pub data: Vec<u8>,
+    /// Lengths and flags, by metadata context id.
+    pub extents: BTreeMap<u32, Vec<(u32, u32)>>,
+}
+
+type Outcome = Result<Reply, String>;
+
+struct Pending {
+    request: Request,
+    reply: Reply,
+    /// The parts of `reply.data` that the server has sent.
+    covered: Vec<Range<usize>>,
+    error: Option<String>,
+    done: oneshot::Sender<Outcome>,
+}
+
+#[derive(Default)]
+struct State {
+    next_cookie: u64,
+    pending: BTreeMap<u64, Pending>,
+    closed: Option<String>,
+}
+
+/// The outstanding requests of a connection.
+#[derive(Default)]
+pub struct Outstanding(Mutex<State>);
+
+impl Outstanding {
+    /// Assigns the request's cookie. The receiver fails if the connection closes.
+    pub fn register(&self, request: &mut Request) -> oneshot::Receiver<Outcome> {
+        let (done, receiver) = oneshot::channel();
+        let mut reply = Reply::default();
+        if request.command == command::READ {
+            reply.data = vec![0; request.length as usize];
+        }
+        let mut state = self.lock();
+        state.next_cookie += 1;
+        request.cookie = state.next_cookie;
+        if state.closed.is_none() {
+            let pending =
+                Pending { request: *request, reply, covered: Vec::new(), error: None, done };
+            state.pending.insert(request.cookie, pending);
+        }
+        receiver
+    }
+
+    pub fn close(&self, error: &io::Error) {
+        let mut state = self.lock();
+        state.closed = Some(format!("the connection closed: {error}"));
+        state.pending.clear();
+    }
+
+    pub fn close_reason(&self) -> String {
+        self.lock().closed.clone().unwrap_or_else(|| "the connection closed".into())
+    }
+
+    /// Receives replies until the connection fails.
+    pub async fn receive(&self, mut stream: impl AsyncRead + Unpin) -> io::Result<()> {
+        loop {
+            let magic = stream.read_u32().await?;
+            ensure(matches!(magic, SIMPLE_REPLY_MAGIC | STRUCTURED_REPLY_MAGIC), "bad magic")?;
+            // The error of a simple reply, or the flags and type of a chunk.
+            let word = stream.read_u32().await?;
+            let cookie = stream.read_u64().await?;
+            let pending = self.lock().pending.remove(&cookie);
+            let mut pending = pending.ok_or_else(|| violation("reply to no request"))?;
+            let simple = magic == SIMPLE_REPLY_MAGIC;
+            let received = if simple {
+                pending.read_simple(&mut stream, word).await
+            } else {
+                pending.read_chunk(&mut stream, word as u16).await
+            };
+            if let Err(error) = received {
+                // The reason must be recorded before `pending` is dropped.
+                self.close(&error);
+                return Err(error);
+            }
+            if simple || (word >> 16) as u16 & chunk::FLAG_DONE != 0 {
+                pending.complete();
+            } else {
+                self.lock().pending.insert(cookie, pending);
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Pending {
+    async fn read_simple(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        error: u32,
+    ) -> io::Result<()> {
+        if error == 0 {
+            stream.read_exact(&mut self.reply.data).await?;
+            self.covered.push(0..self.reply.data.len());
+        } else {
+            self.error = Some(format!("the server reported error {error}"));
+        }
+        Ok(())
+    }
+
+    async fn read_chunk(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        kind: u16,
+    ) -> io::Result<()> {
+        if kind == chunk::OFFSET_DATA {
+            let length = stream.read_u32().await?.saturating_sub(8);
+            let range = self.cover(stream.read_u64().await?, length)?;
+            stream.read_exact(&mut self.reply.data[range]).await?;
+            return Ok(());
+        }
+        let payload = read_sized(stream, PAYLOAD_MAX).await?;
+        let mut payload = &payload[..];
+        match kind {
+            chunk::NONE => ensure(payload.is_empty(), "payload in an empty chunk")?,
+            chunk::OFFSET_HOLE => {
+                self.cover(payload.try_get_u64()?, payload.try_get_u32()?)?;
+            }
+            chunk::BLOCK_STATUS => {
+                let context = payload.try_get_u32()?;
+                let mut extents = Vec::new();
+                while !payload.is_empty() {
+                    extents.push((payload.try_get_u32()?, payload.try_get_u32()?));
+                }
+                ensure(self.reply.extents.insert(context, extents).is_none(), "repeated context")?;
+            }
+            _ if kind & chunk::ERROR_BIT != 0 => {
+                let (error, length) = (payload.try_get_u32()?, payload.try_get_u16()?);
+                let text =
+                    payload.get(..usize::from(length)).ok_or_else(|| violation("bad error"))?;
+                let text = String::from_utf8_lossy(text);
+                self.error = Some(format!("the server reported error {error} {text}"));
+            }
+            _ => return Err(violation("unknown chunk type")),
+        }
+        Ok(())
+    }
+
+    /// Records a content chunk, and returns its place in the buffer.
+    fn cover(&mut self, offset: u64, length: u32) -> io::Result<Range<usize>> {
+        let start = offset.checked_sub(self.request.offset).map(|start| start as usize);
+        let range = start
+            .map(|start| start..start.saturating_add(length as usize))
+            .filter(|range| !range.is_empty() && range.end <= self.reply.data.len())
+            .ok_or_else(|| violation("data outside the request"))?;
+        self.covered.push(range.clone());
+        Ok(range)
+    }
+
+    fn complete(mut self) {
+        self.covered.sort_unstable_by_key(|range| range.start);
+        let end =
+            self.covered.iter().try_fold(0, |at, part| (part.start == at).then_some(part.end));
+        let outcome = match self.error {
+            Some(error) => Err(error),
+            None if end == Some(self.reply.data.len()) => Ok(self.reply),
+            None => Err("the server's reply has gaps or overlaps".into()),
+        };
+        // The caller may have been cancelled.
+        let _ = self.done.send(outcome);
+    }
+}

@@ -1,0 +1,183 @@
+//! A read-only NBD server for one disk.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::UnixListener;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::task::JoinSet;
+
+use super::protocol::{
+    PAYLOAD_MAX, Request, SIMPLE_REPLY_MAGIC, STATE_HOLE, STATE_ZERO, STRUCTURED_REPLY_MAGIC,
+    chunk, command, ensure, send,
+};
+use super::server_handshake::{ALLOCATION_CONTEXT, Features, negotiate};
+use crate::block::checked_range;
+use crate::{BlockSource, Error, Result};
+
+const EPERM: u32 = 1;
+const EIO: u32 = 5;
+const EINVAL: u32 = 22;
+
+/// Requests in progress may total `PAYLOAD_MAX` bytes, and each counts as at least this many.
+const REQUEST_COST_MIN: u32 = 1 << 20;
+
+/// Serves every connection to `listener` as [`serve`] does. Dropping the future closes them all.
+///
+/// NBD has no authentication: the socket's permissions decide who can read the disk.
+pub async fn serve_unix(
+    listener: UnixListener,
+    name: &str,
+    disk: Arc<dyn BlockSource>,
+) -> Result<()> {
+    let mut connections = JoinSet::new();
+    loop {
+        let (stream, _) = listener.accept().await.map_err(|error| failure(name, &error))?;
+        while connections.try_join_next().is_some() {}
+        let (name, disk) = (name.to_owned(), disk.clone());
+        connections.spawn(async move {
+            if let Err(error) = serve(stream, &name, disk).await {
+                tracing::warn!(%error, "an NBD connection failed");
+            }
+        });
+    }
+}
+
+/// Exports `disk` under `name` and as the default export, until the client disconnects.
+/// A read that fails returns `EIO` to the client, and the connection continues.
+pub async fn serve<S>(mut stream: S, name: &str, disk: Arc<dyn BlockSource>) -> Result<()>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let result = match negotiate(&mut stream, name, disk.size()).await {
+        Ok(Some(features)) => transmit(stream, features, disk).await,
+        other => other.map(drop),
+    };
+    match result {
+        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(failure(name, &error)),
+        _ => Ok(()),
+    }
+}
+
+fn failure(name: &str, error: &io::Error) -> Error {
+    Error::Disk(format!("serving NBD export \"{name}\": {error}"))
+}
+
+async fn transmit<S>(stream: S, features: Features, disk: Arc<dyn BlockSource>) -> io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Send + 'static,
+{
+    let (reader, writer) = tokio::io::split(stream);
+    let (mut reader, writer) = (BufReader::new(reader), Arc::new(Mutex::new(writer)));
+    let budget = Arc::new(Semaphore::new(PAYLOAD_MAX as usize));
+    let mut handlers = JoinSet::<io::Result<()>>::new();
+    loop {
+        let request = Request::read(&mut reader).await?;
+        while let Some(handled) = handlers.try_join_next() {
+            handled??;
+        }
+        if request.command == command::DISCONNECT {
+            while let Some(handled) = handlers.join_next().await {
+                handled??;
+            }
+            return Ok(());
+        }
+        if request.command == command::WRITE {
+            ensure(request.length <= PAYLOAD_MAX, "oversized write")?;
+            let mut payload = (&mut reader).take(request.length.into());
+            tokio::io::copy(&mut payload, &mut tokio::io::sink()).await?;
+        }
+        let bytes = if request.command == command::READ { request.length } else { 0 };
+        let permit = budget.clone().acquire_many_owned(bytes.clamp(REQUEST_COST_MIN, PAYLOAD_MAX));
+        let permit = permit.await.map_err(io::Error::other)?;
+        let (disk, writer) = (disk.clone(), writer.clone());
+        handlers.spawn(async move {
+            let result = execute(&*disk, features, request).await;
+            let header = reply_header(features, request, result.as_ref().map(Bytes::len));
+            let mut writer = writer.lock().await;
+            writer.write_all(&header).await?;
+            send(&mut *writer, &result.unwrap_or_default()).await?;
+            drop(permit);
+            Ok(())
+        });
+    }
+}
+
+/// Returns the reply's payload, or an NBD error value.
+async fn execute(
+    disk: &dyn BlockSource,
+    features: Features,
+    request: Request,
+) -> Result<Bytes, u32> {
+    let Request { offset, length, flags, .. } = request;
+    let range = checked_range(offset, length.into(), disk.size()).map_err(|_| EINVAL);
+    let result = match request.command {
+        command::WRITE | command::TRIM | command::WRITE_ZEROES => return Err(EPERM),
+        command::READ if flags == 0 && (1..=PAYLOAD_MAX).contains(&length) => {
+            disk.read_at(range?.start, length as usize).await
+        }
+        command::BLOCK_STATUS
+            if features.allocation && length > 0 && flags & !command::FLAG_REQ_ONE == 0 =>
+        {
+            block_status(disk, range?, flags != 0).await
+        }
+        _ => return Err(EINVAL),
+    };
+    result.map_err(|error| {
+        tracing::warn!(%error, offset, length, "an NBD request failed");
+        EIO
+    })
+}
+
+async fn block_status(
+    disk: &dyn BlockSource,
+    range: std::ops::Range<u64>,
+    only_one: bool,
+) -> Result<Bytes> {
+    let mut payload = ALLOCATION_CONTEXT.to_be_bytes().to_vec();
+    let mut at = range.start;
+    let mut describe = |end: u64, flags: u32| {
+        if end > at {
+            payload.put_u32((end - at) as u32);
+            payload.put_u32(flags);
+            at = end;
+        }
+    };
+    for extent in disk.allocated(range.clone()).await? {
+        describe(extent.start, STATE_HOLE | STATE_ZERO);
+        describe(extent.end, 0);
+    }
+    describe(range.end, STATE_HOLE | STATE_ZERO);
+    if only_one {
+        payload.truncate(12);
+    }
+    Ok(payload.into())
+}
+
+/// Everything that precedes the payload. `result` holds the payload's length.
+fn reply_header(features: Features, request: Request, result: Result<usize, &u32>) -> Vec<u8> {
+    let mut header = Vec::new();
+    if !features.structured {
+        header.put_u32(SIMPLE_REPLY_MAGIC);
+        header.put_u32(result.err().copied().unwrap_or(0));
+        header.put_u64(request.cookie);
+        return header;
+    }
+    let (kind, prefix) = match result {
+        // The error value, and a message of length zero.
+        Err(error) => (chunk::ERROR, [&error.to_be_bytes()[..], &[0, 0]].concat()),
+        Ok(_) if request.command == command::READ => {
+            (chunk::OFFSET_DATA, request.offset.to_be_bytes().to_vec())
+        }
+        Ok(_) => (chunk::BLOCK_STATUS, Vec::new()),
+    };
+    header.put_u32(STRUCTURED_REPLY_MAGIC);
+    header.put_u16(chunk::FLAG_DONE);
+    header.put_u16(kind);
+    header.put_u64(request.cookie);
+    header.put_u32((prefix.len() + result.unwrap_or(0)) as u32);
+    header.put_slice(&prefix);
+    header
+}

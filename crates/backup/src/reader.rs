@@ -1,0 +1,166 @@
+//! Random access to a disk in a backup, with a bounded cache and read-ahead.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use tokio::sync::{OnceCell, Semaphore};
+
+use crate::block::{checked_range, push_merged};
+use crate::chunk::{CHUNK_SIZE, ChunkId};
+use crate::fetch::{ChunkReader, Form};
+use crate::manifest::{ChunkMap, StoredBackup};
+use crate::{BlockSource, Error, Namespace, Result};
+
+/// The unit of caching, in bytes.
+const BLOCK_SIZE: u64 = 4 * CHUNK_SIZE;
+/// 32 MiB.
+const CACHE_BLOCKS: usize = 128;
+const READ_AHEAD_BLOCKS: u64 = 8;
+
+/// One disk of a backup. It stays readable while prune runs, unless the backup is deleted.
+///
+/// Read it through [`BlockSource`], restore it, or export it with [`crate::nbd::serve`].
+/// Clones share the cache.
+#[derive(Clone)]
+pub struct DiskReader(Arc<Shared>);
+
+struct Shared {
+    size: u64,
+    map: ChunkMap,
+    chunks: ChunkReader,
+    /// Blocks by number, least recently used first. Concurrent reads of a block share its cell.
+    cache: Mutex<VecDeque<(u64, Arc<OnceCell<Bytes>>)>>,
+    last_end: AtomicU64,
+    read_ahead: Arc<Semaphore>,
+}
+
+impl Namespace {
+    /// Opens a disk of a backup. Needs no write access to the repository.
+    pub async fn open_disk(&self, id: &str, disk: &str) -> Result<DiskReader> {
+        let backup = StoredBackup::open(self, id).await?;
+        let number = backup.disk_number(disk)?;
+        let map = backup.read_map(self, number).await?;
+        let mut ids: Vec<ChunkId> = map.iter().map(|(_, id)| *id).collect();
+        ids.sort_unstable();
+        let filter = Arc::new(move |id: &ChunkId| ids.binary_search(id).is_ok());
+        Ok(DiskReader(Arc::new(Shared {
+            size: backup.manifest.disks[number].size,
+            map,
+            chunks: ChunkReader::open(self, filter).await?,
+            cache: Mutex::default(),
+            last_end: AtomicU64::new(u64::MAX),
+            read_ahead: Arc::new(Semaphore::new(READ_AHEAD_BLOCKS as usize)),
+        })))
+    }
+}
+
+impl DiskReader {
+    /// The stored chunks that overlap `range`.
+    fn rows(&self, range: &Range<u64>) -> &[(u64, ChunkId)] {
+        let map = &self.0.map;
+        let start = map.partition_point(|(number, _)| (number + 1) * CHUNK_SIZE <= range.start);
+        let count = map[start..].partition_point(|(number, _)| number * CHUNK_SIZE < range.end);
+        &map[start..start + count]
+    }
+
+    /// Reads the stored chunks that overlap `range`, with their offsets. Bypasses the cache.
+    pub(crate) async fn read_chunks(&self, range: Range<u64>) -> Result<Vec<(u64, Bytes)>> {
+        let rows = self.rows(&range);
+        let ids: Vec<ChunkId> = rows.iter().map(|(_, id)| *id).collect();
+        let chunks = self.0.chunks.read(&ids, Form::Plain).await?;
+        let placed = rows.iter().zip(chunks).map(|((number, _), data)| {
+            let offset = number * CHUNK_SIZE;
+            if data.len() as u64 == CHUNK_SIZE.min(self.0.size - offset) {
+                Ok((offset, data))
+            } else {
+                Err(Error::Damaged(format!("the chunk at offset {offset}")))
+            }
+        });
+        placed.collect()
+    }
+
+    /// The block's cell in the cache, and whether this call added it.
+    fn cell(&self, block: u64) -> (Arc<OnceCell<Bytes>>, bool) {
+        let mut cache = self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let position = cache.iter().rposition(|(number, _)| *number == block);
+        let cell = position.and_then(|at| cache.remove(at)).unwrap_or_default().1;
+        if cache.len() == CACHE_BLOCKS {
+            cache.pop_front();
+        }
+        cache.push_back((block, cell.clone()));
+        (cell, position.is_none())
+    }
+
+    async fn load_block(&self, block: u64, cell: &OnceCell<Bytes>) -> Result<Bytes> {
+        let load = move || async move {
+            let start = block * BLOCK_SIZE;
+            let mut data = vec![0u8; BLOCK_SIZE as usize];
+            for (offset, chunk) in self.read_chunks(start..start + BLOCK_SIZE).await? {
+                data[(offset - start) as usize..][..chunk.len()].copy_from_slice(&chunk);
+            }
+            Ok::<_, Error>(Bytes::from(data))
+        };
+        cell.get_or_try_init(load).await.cloned()
+    }
+
+    fn start_read_ahead(&self, first: u64) {
+        for block in first..(first + READ_AHEAD_BLOCKS).min(self.0.size.div_ceil(BLOCK_SIZE)) {
+            let Ok(permit) = self.0.read_ahead.clone().try_acquire_owned() else { return };
+            if let (cell, true) = self.cell(block) {
+                let reader = self.clone();
+                tokio::spawn(async move {
+                    // The read that needs the block tries again, and reports the error.
+                    let _ = reader.load_block(block, &cell).await;
+                    drop(permit);
+                });
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl BlockSource for DiskReader {
+    fn size(&self) -> u64 {
+        self.0.size
+    }
+
+    async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
+        let range = checked_range(offset, length as u64, self.0.size)?;
+        let blocks = offset / BLOCK_SIZE..range.end.div_ceil(BLOCK_SIZE);
+        if self.0.last_end.swap(range.end, Ordering::Relaxed) == offset {
+            self.start_read_ahead(blocks.end);
+        }
+        let mut loaded = stream::iter(blocks)
+            .map(|block| async move { (block, self.load_block(block, &self.cell(block).0).await) })
+            .buffered(READ_AHEAD_BLOCKS as usize);
+        let mut data = Vec::with_capacity(length);
+        while let Some((block, content)) = loaded.next().await {
+            let start = block * BLOCK_SIZE;
+            let from = offset.saturating_sub(start) as usize;
+            data.extend_from_slice(&content?[from..(range.end - start).min(BLOCK_SIZE) as usize]);
+        }
+        Ok(data.into())
+    }
+
+    async fn allocated(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
+        let end = range.end.min(self.0.size);
+        let mut extents = Vec::new();
+        for (number, _) in self.rows(&range) {
+            let offset = number * CHUNK_SIZE;
+            push_merged(&mut extents, offset.max(range.start)..end.min(offset + CHUNK_SIZE));
+        }
+        Ok(extents)
+    }
+}
+
+impl fmt::Debug for DiskReader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "DiskReader({} bytes)", self.0.size)
+    }
+}

@@ -1,0 +1,201 @@
+//! Opening a repository and its namespaces, and the paths of their objects.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::error::optional;
+use crate::key::{Cipher, hex};
+use crate::storage::{Location, Object, Storage, TEMPORARY};
+use crate::{Error, Key, Result};
+
+const FORMAT_VERSION: u32 = 1;
+const CONFIG: &str = "config";
+const NAMESPACES: &str = "namespaces";
+const NAMESPACE_MARKER: &str = "created";
+const PACK_SIZE: usize = 16 << 20;
+
+pub(crate) const BACKUPS: &str = "backups";
+pub(crate) const PACKS: &str = "packs";
+pub(crate) const MARKS: &str = "marks";
+pub(crate) const DAMAGED: &str = "damaged";
+pub(crate) const SESSIONS: &str = "sessions";
+
+/// A repository whose format has been checked. Clones share the connection.
+#[derive(Clone)]
+pub struct Repository {
+    storage: Arc<dyn Storage>,
+    pack_size: usize,
+}
+
+impl Repository {
+    /// Opens the repository, and initializes it first if the location holds none.
+    pub async fn create(location: &Location) -> Result<Self> {
+        Self::create_on(location.storage()?).await
+    }
+
+    /// Opens an existing repository. Writes nothing.
+    pub async fn open(location: &Location) -> Result<Self> {
+        Self::open_on(location.storage()?).await
+    }
+
+    /// Like [`Self::create`], on any back end.
+    pub async fn create_on(storage: Arc<dyn Storage>) -> Result<Self> {
+        if optional(storage.get(CONFIG, None).await)?.is_none() {
+            storage.put_new(CONFIG, config_line(FORMAT_VERSION).into()).await?;
+        }
+        Self::open_on(storage).await
+    }
+
+    /// Like [`Self::open`], on any back end.
+    pub async fn open_on(storage: Arc<dyn Storage>) -> Result<Self> {
+        let repository = Self { storage, pack_size: PACK_SIZE };
+        repository.check_format().await?;
+        Ok(repository)
+    }
+
+    /// Writes packs smaller than the default and maximum of 16 MiB.
+    pub fn with_pack_size(self, bytes: usize) -> Self {
+        Self { pack_size: bytes.min(PACK_SIZE), ..self }
+    }
+
+    /// Opens the namespace of `key`, and creates it first if necessary.
+    pub async fn create_namespace(&self, key: &Key) -> Result<Namespace> {
+        match self.namespace(key).await {
+            Err(Error::WrongKey(_)) => {
+                let path = format!("{NAMESPACES}/{}/{NAMESPACE_MARKER}", key.namespace_id());
+                self.storage.put(&path, Bytes::new()).await?;
+                self.namespace(key).await
+            }
+            other => other,
+        }
+    }
+
+    /// Opens the namespace of `key`, or fails with [`Error::WrongKey`]. Writes nothing.
+    pub async fn namespace(&self, key: &Key) -> Result<Namespace> {
+        let id = key.namespace_id().into();
+        let namespace = Namespace { repository: self.clone(), id, cipher: Cipher::new(key) };
+        namespace.check_present().await?;
+        Ok(namespace)
+    }
+
+    /// The stored bytes by [`Key::namespace_id`]. Needs no key.
+    pub async fn usage(&self) -> Result<BTreeMap<String, u64>> {
+        self.check_format().await?;
+        let mut usage = BTreeMap::new();
+        for object in self.storage.list(NAMESPACES).await? {
+            if let Some((id, _)) = object.name.split_once('/') {
+                *usage.entry(id.to_owned()).or_default() += object.size;
+            }
+        }
+        Ok(usage)
+    }
+
+    async fn check_format(&self) -> Result<()> {
+        let config = optional(self.storage.get(CONFIG, None).await)?
+            .ok_or_else(|| Error::NotRepository(self.storage.describe()))?;
+        let text = String::from_utf8_lossy(&config);
+        let version = text.split(' ').nth(1).and_then(|word| word.parse().ok());
+        match version.filter(|version| text.starts_with(&config_line(*version))) {
+            Some(FORMAT_VERSION) => Ok(()),
+            Some(version) => Err(Error::NewerFormat(version)),
+            None if text.starts_with("novacron-backup") => Err(Error::Damaged(CONFIG.into())),
+            None => Err(Error::NotRepository(self.storage.describe())),
+        }
+    }
+}
+
+impl fmt::Debug for Repository {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Repository({})", self.storage.describe())
+    }
+}
+
+fn config_line(version: u32) -> String {
+    let line = format!("novacron-backup {version}");
+    format!("{line} {}\n", hex(&blake3::hash(line.as_bytes()).as_bytes()[..4]))
+}
+
+/// One project's backups in a repository. It holds the key in memory, and is cheap to clone.
+#[derive(Clone)]
+pub struct Namespace {
+    repository: Repository,
+    pub(crate) cipher: Cipher,
+    id: Arc<str>,
+}
+
+impl Namespace {
+    /// The [`Key::namespace_id`] of its key.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The stored bytes, including data that awaits pruning.
+    pub async fn usage(&self) -> Result<u64> {
+        self.check_present().await?;
+        Ok(self.list_all_objects().await?.iter().map(|object| object.size).sum())
+    }
+
+    /// Distinguishes an empty namespace from an unmounted directory.
+    pub(crate) async fn check_present(&self) -> Result<()> {
+        self.repository.check_format().await?;
+        let marker = format!("{NAMESPACES}/{}/{NAMESPACE_MARKER}", self.id);
+        match optional(self.storage().get(&marker, None).await)? {
+            Some(_) => Ok(()),
+            // Some copy tools drop empty files.
+            None if !self.list_objects(BACKUPS).await?.is_empty() => Ok(()),
+            None => Err(Error::WrongKey(self.storage().describe())),
+        }
+    }
+
+    pub(crate) fn storage(&self) -> &dyn Storage {
+        &*self.repository.storage
+    }
+
+    pub(crate) fn pack_size(&self) -> usize {
+        self.repository.pack_size
+    }
+
+    pub(crate) fn path(&self, directory: &str, name: &str) -> String {
+        format!("{NAMESPACES}/{}/{directory}/{name}", self.id)
+    }
+
+    pub(crate) async fn put_object(&self, directory: &str, name: &str, data: Bytes) -> Result<()> {
+        self.storage().put(&self.path(directory, name), data).await
+    }
+
+    pub(crate) async fn get_object(
+        &self,
+        directory: &str,
+        name: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<Bytes> {
+        self.storage().get(&self.path(directory, name), range).await
+    }
+
+    pub(crate) async fn delete_object(&self, directory: &str, name: &str) -> Result<()> {
+        self.storage().delete(&self.path(directory, name)).await
+    }
+
+    /// The complete objects in a directory, sorted by name. Hidden files belong to other programs.
+    pub(crate) async fn list_objects(&self, directory: &str) -> Result<Vec<Object>> {
+        let path = format!("{NAMESPACES}/{}/{directory}", self.id);
+        let mut objects = self.storage().list(&path).await?;
+        objects.retain(|object| !object.name.ends_with(TEMPORARY) && !object.name.starts_with('.'));
+        objects.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(objects)
+    }
+
+    pub(crate) async fn list_all_objects(&self) -> Result<Vec<Object>> {
+        self.storage().list(&format!("{NAMESPACES}/{}", self.id)).await
+    }
+}
+
+impl fmt::Debug for Namespace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Namespace({} in {})", self.id, self.storage().describe())
+    }
+}

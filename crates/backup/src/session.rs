@@ -1,0 +1,161 @@
+//! Writers' leases, which keep prune from deleting packs that a writer may still refer to.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use tokio::task::JoinHandle;
+
+use crate::error::optional;
+use crate::index::list_names;
+use crate::key::random_name;
+use crate::repository::{BACKUPS, MARKS, SESSIONS};
+use crate::{Error, Namespace, Result};
+
+const RENEWAL_INTERVAL: Duration = Duration::from_mins(1);
+const STATE: &str = ".state";
+
+/// A running backup, sync or prune. It must begin before the index is loaded.
+///
+/// The lease object is written once, so that a writer notices when prune revokes it. The state
+/// object is rewritten as a heartbeat, and lists the marks that the writer has seen.
+pub(crate) struct Session {
+    pub id: String,
+    /// The marks that existed when the session began.
+    pub marks: BTreeSet<String>,
+    namespace: Namespace,
+    heartbeat: Option<JoinHandle<()>>,
+    release_on_drop: bool,
+}
+
+impl Session {
+    pub async fn begin(namespace: &Namespace) -> Result<Self> {
+        namespace.check_present().await?;
+        let mut session = Self {
+            id: random_name()?,
+            marks: BTreeSet::new(),
+            namespace: namespace.clone(),
+            heartbeat: None,
+            release_on_drop: true,
+        };
+        namespace.put_object(SESSIONS, &session.id, Bytes::new()).await?;
+        session.marks = list_names(namespace, MARKS).await?;
+        let name = format!("{}{STATE}", session.id);
+        let lines = session.marks.iter().map(String::as_str).collect::<Vec<_>>().join("\n");
+        let context = state_context(&session.id);
+        let state = Bytes::from(namespace.cipher.seal(context.as_bytes(), &[lines.as_bytes()])?);
+        if !session.marks.is_empty() {
+            match namespace.put_object(SESSIONS, &name, state.clone()).await {
+                // Prune must be able to run in a full repository.
+                Err(Error::Full(_)) => {}
+                other => other?,
+            }
+        }
+        session.heartbeat = Some(tokio::spawn(renew(namespace.clone(), name, state)));
+        Ok(session)
+    }
+
+    /// Writes a backup object. Returns false if one with this id exists.
+    pub async fn commit(&mut self, id: &str, object: Bytes) -> Result<bool> {
+        self.check_lease().await?;
+        // A cancelled or failed write can still arrive, so the lease then stays until it expires.
+        self.release_on_drop = false;
+        let path = self.namespace.path(BACKUPS, id);
+        let created = self.namespace.storage().put_new(&path, object).await?;
+        self.release_on_drop = true;
+        let lease = self.check_lease().await;
+        if created && lease == Err(Error::LeaseExpired) {
+            self.namespace.delete_object(BACKUPS, id).await?;
+        }
+        lease.map(|()| created)
+    }
+
+    pub async fn check_lease(&self) -> Result<()> {
+        let lease = optional(self.namespace.get_object(SESSIONS, &self.id, None).await)?;
+        lease.map(drop).ok_or(Error::LeaseExpired)
+    }
+
+    pub async fn finish(mut self) {
+        self.stop_heartbeat();
+        release(self.namespace.clone(), self.id.clone()).await;
+        self.release_on_drop = false;
+    }
+
+    /// Revokes the expired leases of other sessions. Returns the time by the storage's clock, and
+    /// the marks that this and all remaining sessions have seen.
+    pub async fn survey(&self, timeout: Duration) -> Result<(SystemTime, BTreeSet<String>)> {
+        let objects = self.namespace.list_objects(SESSIONS).await?;
+        let own = objects.iter().find(|object| object.name == self.id);
+        let now = own.ok_or(Error::LeaseExpired)?.modified;
+        let mut seen = self.marks.clone();
+        for session in objects.chunk_by(|a, b| session_id(&a.name) == session_id(&b.name)) {
+            let id = session_id(&session[0].name);
+            if id == self.id {
+                continue;
+            }
+            if session.iter().all(|object| age(object.modified, now) >= timeout) {
+                delete_session(&self.namespace, id).await?;
+            } else if session[0].name == id {
+                let marks = read_marks(&self.namespace, id).await?;
+                seen.retain(|mark| marks.contains(mark));
+            }
+        }
+        Ok((now, seen))
+    }
+
+    fn stop_heartbeat(&mut self) {
+        if let Some(heartbeat) = self.heartbeat.take() {
+            heartbeat.abort();
+        }
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.stop_heartbeat();
+        if self.release_on_drop
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(release(self.namespace.clone(), self.id.clone()));
+        }
+    }
+}
+
+pub(crate) fn age(then: SystemTime, now: SystemTime) -> Duration {
+    now.duration_since(then).unwrap_or_default()
+}
+
+fn session_id(name: &str) -> &str {
+    name.strip_suffix(STATE).unwrap_or(name)
+}
+
+fn state_context(id: &str) -> String {
+    format!("session {id}")
+}
+
+/// A session whose state is missing or damaged counts as having seen no mark.
+async fn read_marks(namespace: &Namespace, id: &str) -> Result<BTreeSet<String>> {
+    let state = optional(namespace.get_object(SESSIONS, &format!("{id}{STATE}"), None).await)?;
+    let lines = state.and_then(|blob| namespace.cipher.open(state_context(id).as_bytes(), &blob));
+    Ok(String::from_utf8_lossy(&lines.unwrap_or_default()).lines().map(str::to_owned).collect())
+}
+
+async fn renew(namespace: Namespace, name: String, state: Bytes) {
+    loop {
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+        if let Err(error) = namespace.put_object(SESSIONS, &name, state.clone()).await {
+            tracing::warn!(%error, "cannot renew the lease on a backup repository");
+        }
+    }
+}
+
+async fn delete_session(namespace: &Namespace, id: &str) -> Result<()> {
+    namespace.delete_object(SESSIONS, id).await?;
+    namespace.delete_object(SESSIONS, &format!("{id}{STATE}")).await
+}
+
+async fn release(namespace: Namespace, id: String) {
+    if let Err(error) = delete_session(&namespace, &id).await {
+        tracing::warn!(%error, "cannot release the lease on a backup repository; it will expire");
+    }
+}

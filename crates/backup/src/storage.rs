@@ -1,0 +1,69 @@
+//! The object storage under a repository.
+
+mod directory;
+mod s3;
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use crate::Result;
+pub use s3::S3Location;
+
+/// The suffix of a file that is still being written, or whose writer crashed.
+pub(crate) const TEMPORARY: &str = ".tmp";
+
+/// Where a repository is stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Location {
+    Directory(PathBuf),
+    S3(S3Location),
+}
+
+impl Location {
+    /// Validates the location and returns its back end, without any I/O.
+    pub fn storage(&self) -> Result<Arc<dyn Storage>> {
+        Ok(match self {
+            Self::Directory(root) => Arc::new(directory::Directory::new(root)),
+            Self::S3(location) => Arc::new(s3::S3::new(location)?),
+        })
+    }
+}
+
+/// An entry of a listing.
+#[derive(Debug, Clone)]
+pub struct Object {
+    /// The path below the listed directory.
+    pub name: String,
+    pub size: u64,
+    /// By the storage's clock.
+    pub modified: SystemTime,
+}
+
+/// A store of objects with `/`-separated paths. Writes are atomic, and once they return they are
+/// durable and visible to all readers and listings.
+#[async_trait]
+pub trait Storage: Send + Sync {
+    /// The location for messages, without secrets.
+    fn describe(&self) -> String;
+
+    /// Writes or replaces an object.
+    async fn put(&self, path: &str, data: Bytes) -> Result<()>;
+
+    /// Writes an object unless it exists. Returns whether it was written.
+    async fn put_new(&self, path: &str, data: Bytes) -> Result<bool>;
+
+    /// Reads an object or a range of it. The result is short if the object ends in the range.
+    /// A missing object is [`crate::Error::NotFound`].
+    async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes>;
+
+    /// Lists all objects below a directory, recursively and in any order.
+    async fn list(&self, directory: &str) -> Result<Vec<Object>>;
+
+    /// Deletes an object. A missing object is not an error.
+    async fn delete(&self, path: &str) -> Result<()>;
+}

@@ -1,0 +1,184 @@
+//! Objects as files in a local or mounted directory.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use rustix::io::Errno;
+
+use super::{Object, Storage, TEMPORARY};
+use crate::error::optional;
+use crate::key::random_name;
+use crate::{Error, Result};
+
+pub(super) struct Directory {
+    root: PathBuf,
+}
+
+impl Directory {
+    pub fn new(root: &Path) -> Self {
+        Self { root: root.to_owned() }
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        path: &str,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let path = self.root.join(path);
+        tokio::task::spawn_blocking(move || work(&path).map_err(|e| classify(&path, &e))).await?
+    }
+
+    async fn write(&self, path: &str, data: Bytes, replace: bool) -> Result<bool> {
+        let name = format!("{}{TEMPORARY}", random_name()?);
+        self.run(path, move |path| {
+            let parent = parent_of(path);
+            create_directories(parent)?;
+            let temporary = parent.join(name);
+            let written = publish(&temporary, path, &data, replace);
+            let _ = fs::remove_file(&temporary);
+            File::open(parent)?.sync_all()?;
+            written
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl Storage for Directory {
+    fn describe(&self) -> String {
+        self.root.display().to_string()
+    }
+
+    async fn put(&self, path: &str, data: Bytes) -> Result<()> {
+        self.write(path, data, true).await.map(drop)
+    }
+
+    async fn put_new(&self, path: &str, data: Bytes) -> Result<bool> {
+        self.write(path, data, false).await
+    }
+
+    async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        let data = self.run(path, move |path| match read(path, range) {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => Ok(None),
+            other => other.map(Some),
+        });
+        // A bad sector is damage to one object, and must not end a scrub.
+        data.await?.ok_or_else(|| Error::Damaged(format!("{path} (I/O error)")))
+    }
+
+    async fn list(&self, directory: &str) -> Result<Vec<Object>> {
+        self.run(directory, |path| {
+            let mut objects = Vec::new();
+            walk(path, "", &mut objects)?;
+            Ok(objects)
+        })
+        .await
+    }
+
+    async fn delete(&self, path: &str) -> Result<()> {
+        let deleted = self.run(path, |path| {
+            fs::remove_file(path)?;
+            File::open(parent_of(path))?.sync_all()
+        });
+        optional(deleted.await).map(drop)
+    }
+}
+
+fn parent_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn create_directories(path: &Path) -> io::Result<()> {
+    if path.try_exists()? {
+        return Ok(());
+    }
+    create_directories(parent_of(path))?;
+    match fs::create_dir(path) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        _ => File::open(parent_of(path))?.sync_all(),
+    }
+}
+
+fn publish(temporary: &Path, path: &Path, data: &[u8], replace: bool) -> io::Result<bool> {
+    let mut file = File::create_new(temporary)?;
+    file.write_all(data)?;
+    file.sync_all()?;
+    if replace {
+        return fs::rename(temporary, path).map(|()| true);
+    }
+    let flags = rustix::fs::RenameFlags::NOREPLACE;
+    let renamed =
+        match rustix::fs::renameat_with(rustix::fs::CWD, temporary, rustix::fs::CWD, path, flags) {
+            // NFS lacks the flag, but has hard links.
+            Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => fs::hard_link(temporary, path),
+            other => other.map_err(io::Error::from),
+        };
+    match renamed {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
+        other => other.map(|()| true),
+    }
+}
+
+fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {
+    let file = File::open(path)?;
+    let size = file.metadata()?.len();
+    let range = range.unwrap_or(0..size);
+    let mut data = vec![0; range.end.min(size).saturating_sub(range.start) as usize];
+    file.read_exact_at(&mut data, range.start)?;
+    Ok(data.into())
+}
+
+fn walk(directory: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Result<()> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        other => other?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        let metadata = match entry.metadata() {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            other => other?,
+        };
+        let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
+        if metadata.is_dir() {
+            walk(&entry.path(), &format!("{name}/"), objects)?;
+        } else {
+            objects.push(Object { name, size: metadata.len(), modified: metadata.modified()? });
+        }
+    }
+    Ok(())
+}
+
+fn classify(path: &Path, error: &io::Error) -> Error {
+    let detail = format!("{}: {error}", path.display());
+    match error.kind() {
+        ErrorKind::NotFound => Error::NotFound(path.display().to_string()),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Error::Full(detail),
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Error::Denied(detail),
+        ErrorKind::StaleNetworkFileHandle
+        | ErrorKind::TimedOut
+        | ErrorKind::NotConnected
+        | ErrorKind::HostUnreachable
+        | ErrorKind::NetworkUnreachable => Error::Unreachable(detail),
+        _ => Error::Storage(detail),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn system_errors_are_classified() {
+        let of = |errno: Errno| classify(Path::new("/srv/backups"), &errno.into());
+        assert!(matches!(of(Errno::NOSPC), Error::Full(_)));
+        assert!(matches!(of(Errno::DQUOT), Error::Full(_)));
+        assert!(matches!(of(Errno::ROFS), Error::Denied(_)));
+        assert!(matches!(of(Errno::STALE), Error::Unreachable(_)));
+    }
+}

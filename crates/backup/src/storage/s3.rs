@@ -1,0 +1,171 @@
+//! Objects in an S3-compatible bucket.
+
+use std::fmt;
+use std::ops::Range;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::TryStreamExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::client::HttpError;
+use object_store::path::Path;
+use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+
+use super::{Object, Storage};
+use crate::error::optional;
+use crate::{Error, Result};
+
+/// A prefix in a bucket. Credentials are never taken from the environment or a metadata service.
+#[derive(Clone, PartialEq, Eq)]
+pub struct S3Location {
+    /// `https://HOST[:PORT]`, or `http://HOST[:PORT]` for an unencrypted connection.
+    pub endpoint: String,
+    /// Empty means `us-east-1`.
+    pub region: String,
+    pub bucket: String,
+    /// May be empty.
+    pub prefix: String,
+    pub access_key_id: String,
+    pub secret_access_key: String,
+}
+
+impl fmt::Debug for S3Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let endpoint = self.endpoint.trim_end_matches('/');
+        write!(f, "{endpoint}/{}/{}", self.bucket, self.prefix.trim_matches('/'))
+    }
+}
+
+impl S3Location {
+    fn validate(&self) -> Result<()> {
+        let only = |text: &str, extra: &str| {
+            text.chars().all(|c| c.is_ascii_alphanumeric() || extra.contains(c))
+        };
+        let is_token = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_graphic());
+        let endpoint = &self.endpoint;
+        let host = endpoint.strip_prefix("https://").or_else(|| endpoint.strip_prefix("http://"));
+        let problem = if !host.is_some_and(|host| is_token(host) && only(host, ".-_:[]/")) {
+            "endpoint must have the form https://HOST[:PORT] or http://HOST[:PORT]"
+        } else if self.bucket.is_empty() || !only(&self.bucket, ".-_") {
+            "bucket name must consist of letters, digits, dots, hyphens and underscores"
+        } else if !only(&self.region, "-_") {
+            "region must consist of letters, digits, hyphens and underscores"
+        } else if !is_token(&self.access_key_id) || self.secret_access_key.is_empty() {
+            "access key id and secret access key are required, without white space"
+        } else {
+            return Ok(());
+        };
+        Err(Error::Invalid(format!("the S3 {problem}")))
+    }
+}
+
+pub(super) struct S3 {
+    store: AmazonS3,
+    prefix: Path,
+    description: String,
+}
+
+impl S3 {
+    pub fn new(location: &S3Location) -> Result<Self> {
+        location.validate()?;
+        let client = ClientOptions::new()
+            .with_allow_http(location.endpoint.starts_with("http://"))
+            .with_connect_timeout(Duration::from_secs(5))
+            // Long enough for two packs at once over a link of 1 Mbit/s.
+            .with_timeout(Duration::from_mins(5));
+        let region = if location.region.is_empty() { "us-east-1" } else { &location.region };
+        let store = AmazonS3Builder::new()
+            .with_client_options(client)
+            .with_retry(RetryConfig { max_retries: 5, ..RetryConfig::default() })
+            .with_endpoint(location.endpoint.trim_end_matches('/'))
+            .with_region(region)
+            .with_bucket_name(&location.bucket)
+            .with_access_key_id(&location.access_key_id)
+            .with_secret_access_key(&location.secret_access_key)
+            .with_disable_bulk_delete(true)
+            .build()
+            .map_err(|error| Error::Invalid(format!("the S3 location is invalid: {error}")))?;
+        let prefix = Path::parse(location.prefix.trim_matches('/'))
+            .map_err(|error| Error::Invalid(format!("the S3 prefix is invalid: {error}")))?;
+        Ok(Self { store, prefix, description: format!("{location:?}") })
+    }
+
+    fn path(&self, path: &str) -> Path {
+        self.prefix.parts().chain(Path::from(path).parts()).collect()
+    }
+
+    fn classify(&self, error: &object_store::Error) -> Error {
+        use object_store::Error as S3Error;
+        let detail = error.to_string();
+        let mentions = |codes: &[&str]| codes.iter().any(|code| detail.contains(code));
+        let first: &(dyn std::error::Error + 'static) = error;
+        let mut causes = std::iter::successors(Some(first), |cause| (*cause).source());
+        match error {
+            _ if mentions(&["NoSuchBucket"]) => {
+                Error::Storage(format!("the bucket of {} does not exist", self.description))
+            }
+            _ if mentions(&["QuotaExceeded", "StorageFull", "507 Insufficient"]) => {
+                Error::Full(detail)
+            }
+            S3Error::NotFound { path, .. } => Error::NotFound(path.clone()),
+            S3Error::PermissionDenied { .. } | S3Error::Unauthenticated { .. } => {
+                Error::Denied(detail)
+            }
+            // Listings report every status as a generic error.
+            _ if mentions(&["403 Forbidden", "401 Unauthorized"]) => Error::Denied(detail),
+            _ if mentions(&["416 Range"]) => {
+                Error::Damaged(format!("a truncated object ({detail})"))
+            }
+            _ if causes.any(<dyn std::error::Error>::is::<HttpError>) => Error::Unreachable(detail),
+            _ => Error::Storage(detail),
+        }
+    }
+}
+
+#[async_trait]
+impl Storage for S3 {
+    fn describe(&self) -> String {
+        self.description.clone()
+    }
+
+    async fn put(&self, path: &str, data: Bytes) -> Result<()> {
+        self.store.put(&self.path(path), data.into()).await.map(drop).map_err(|e| self.classify(&e))
+    }
+
+    async fn put_new(&self, path: &str, data: Bytes) -> Result<bool> {
+        let mode = PutMode::Create.into();
+        match self.store.put_opts(&self.path(path), data.clone().into(), mode).await {
+            Ok(_) => Ok(true),
+            // The client retries, so the existing object may be from its own first attempt.
+            Err(object_store::Error::AlreadyExists { .. }) => {
+                Ok(self.get(path, None).await? == data)
+            }
+            Err(error) => Err(self.classify(&error)),
+        }
+    }
+
+    async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        let path = self.path(path);
+        let data = match range {
+            Some(range) => self.store.get_range(&path, range).await,
+            None => async { self.store.get(&path).await?.bytes().await }.await,
+        };
+        data.map_err(|e| self.classify(&e))
+    }
+
+    async fn list(&self, directory: &str) -> Result<Vec<Object>> {
+        let directory = self.path(directory);
+        let skip = directory.as_ref().len() + 1;
+        let objects = self.store.list(Some(&directory)).map_ok(move |meta| Object {
+            name: meta.location.as_ref().get(skip..).unwrap_or_default().to_owned(),
+            size: meta.size,
+            modified: meta.last_modified.into(),
+        });
+        objects.try_collect().await.map_err(|e| self.classify(&e))
+    }
+
+    async fn delete(&self, path: &str) -> Result<()> {
+        optional(self.store.delete(&self.path(path)).await.map_err(|e| self.classify(&e))).map(drop)
+    }
+}

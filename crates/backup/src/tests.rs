@@ -1,0 +1,9 @@
+//! Tests of the public API.
+
+mod backups;
+mod damage;
+mod failures;
+mod fixtures;
+mod nbd;
+mod pruning;
+mod repositories;
