@@ -130,7 +130,10 @@ async fn foreign_objects_are_indistinguishable_from_missing_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_watches_and_events_reveal_no_other_tenant() {
     let Fixture { server, ana, bob } = fixture().await;
-    let mentions_acme = |text: &str| ["acme", "ana"].iter().any(|word| text.contains(word));
+    // "ana" is also part of words such as "manages".
+    let mentions_acme = |text: &str| {
+        text.contains("acme") || text.split(|c: char| !c.is_alphabetic()).any(|word| word == "ana")
+    };
     let mut own = 0;
     for (method, path) in operations() {
         if method != Method::GET || path.contains("{name}") {
