@@ -157,7 +157,8 @@ mod tests {
 
     #[test]
     fn console_kind_table_matches_the_registry() {
-        let source = include_str!("../../../console/src/api/kinds.ts");
+        let package = std::env::var("CARGO_MANIFEST_DIR").unwrap();
+        let source = std::fs::read_to_string(package + "/../../console/src/api/kinds.ts").unwrap();
         let entries = |declaration: &str, open: &str, close: char| -> Vec<String> {
             let (_, rest) = source.split_once(declaration).unwrap();
             let (list, _) = rest.split_once(open).unwrap().1.split_once(close).unwrap();

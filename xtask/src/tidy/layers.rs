@@ -10,7 +10,6 @@ use serde::Deserialize;
 const LAYERS: &[(&str, u8)] = &[
     ("novacron-model", 0),
     ("novacron-store", 1),
-    ("novacron-host", 1),
     ("novacron-driver", 1),
     ("novacron-cli", 1),
     ("novacron-pki", 1),
@@ -21,6 +20,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("novacron-history", 2),
     ("novacron-raft", 2),
     ("novacron-storage", 2),
+    ("novacron-host", 2),
     ("novacron-network", 2),
     ("novacron-driver-sim", 2),
     ("novacron-agent", 3),
