@@ -4,15 +4,55 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use clap::Args;
-use novacron_model::{Error, Seconds};
+use novacron_model::units::Measure;
+use novacron_model::{Bytes, Error, Seconds};
 use serde_json::{Value, json};
 
 /// A clap value parser that appends the error's hint to its message.
 pub fn typed<T: FromStr<Err = Error>>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|error: Error| match error.hint {
-        Some(hint) => format!("{}; {hint}", error.message),
-        None => error.message,
-    })
+    text.parse().map_err(|error: Error| error.with_hint())
+}
+
+/// Parses an amount of memory.
+pub fn memory_size(text: &str) -> Result<Bytes, String> {
+    Bytes::parse_as(text, Measure::Memory).map_err(|error| error.with_hint())
+}
+
+/// Parses the size of a disk.
+pub fn storage_size(text: &str) -> Result<Bytes, String> {
+    Bytes::parse_as(text, Measure::Storage).map_err(|error| error.with_hint())
+}
+
+/// Parses a number of bytes per second.
+pub fn bandwidth(text: &str) -> Result<Bytes, String> {
+    Bytes::parse_as(text, Measure::Bandwidth).map_err(|error| error.with_hint())
+}
+
+/// A new size: `30G`, or `+20G` for that much more than the current one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NewSize {
+    Total(Bytes),
+    Increase(Bytes),
+}
+
+impl NewSize {
+    /// Parses the new size of a disk.
+    pub fn storage(text: &str) -> Result<Self, String> {
+        match text.trim().strip_prefix('+') {
+            Some(increase) => storage_size(increase).map(Self::Increase),
+            None => storage_size(text).map(Self::Total),
+        }
+    }
+}
+
+/// Rounds a VM's memory up to a whole MiB, and says so if that changes it.
+pub fn whole_mib(memory: Bytes) -> u64 {
+    let rounded = memory.round_up(Bytes::MIB);
+    if rounded != memory && memory.0 > Bytes::MIB {
+        let mib = rounded.0 / Bytes::MIB;
+        crate::output::note(format!("memory is rounded up to {mib} MiB ({rounded})"));
+    }
+    rounded.0
 }
 
 /// Whether and how long to wait for a task.

@@ -65,7 +65,7 @@ impl Globals {
         self.data_dir
             .clone()
             .or_else(|| variable(DATA_DIR_ENV).map(PathBuf::from))
-            .unwrap_or_else(default_data_dir)
+            .map_or_else(default_data_dir, |path| crate::input::expand_home(&path))
     }
 }
 

@@ -40,7 +40,7 @@ fn read_input(question: &str) -> Result<String> {
 pub fn secret_from_stdin(what: &str) -> Result<String> {
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;
-    let secret = line.trim_end_matches(['\r', '\n']);
+    let secret = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
     if secret.is_empty() {
         return Err(Failure::usage(format!("no {what} was provided on stdin")));
     }

@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod compute;
 pub mod error;
 pub mod identity;
+pub mod json;
 pub mod key;
 pub mod kind;
 pub mod meta;
@@ -21,6 +22,7 @@ pub mod storage;
 pub mod strict;
 pub mod task;
 pub mod tenancy;
+pub mod text;
 pub mod units;
 pub mod yaml;
 

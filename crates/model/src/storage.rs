@@ -1,6 +1,7 @@
 //! Storage pools, volumes, images and snapshots.
 
 pub mod catalogue;
+pub mod checksum;
 pub mod image;
 pub mod pool;
 pub mod snapshot;

@@ -1,28 +1,23 @@
 //! Quantities with their unit in the type. On the wire each is a plain number of that unit,
-//! a [`Time`] is an RFC 3339 string.
+//! a [`Time`] is an RFC 3339 string. Sizes and durations are also decoded from text with a unit.
+
+mod duration;
+mod size;
 
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de};
 use utoipa::ToSchema;
 
 use crate::error::{Error, Result};
 
-/// A number of bytes.
+pub use duration::parse_millis;
+pub use size::Measure;
+
+/// A number of bytes. Requests may also give a string with a unit, such as `4GiB`.
 #[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    ToSchema,
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, ToSchema,
 )]
 #[serde(transparent)]
 #[schema(value_type = u64, example = 2_147_483_648_u64)]
@@ -39,50 +34,6 @@ impl Bytes {
 
     pub const fn gib(n: u64) -> Self {
         Self(n * Self::GIB)
-    }
-}
-
-/// Decimal and binary suffixes as in IEC 80000-13; a bare number counts bytes.
-const SUFFIXES: [(&str, u64); 13] = [
-    ("KiB", 1 << 10),
-    ("MiB", 1 << 20),
-    ("GiB", 1 << 30),
-    ("TiB", 1 << 40),
-    ("kB", 1_000),
-    ("KB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("TB", 1_000_000_000_000),
-    ("K", 1 << 10),
-    ("M", 1 << 20),
-    ("G", 1 << 30),
-    ("B", 1),
-];
-
-impl FromStr for Bytes {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self> {
-        let bad = || {
-            Error::new(crate::Code::Invalid, format!("\"{text}\" is not a size"))
-                .hint("write a number with a unit, such as 512MiB or 20GiB")
-        };
-        let text = text.trim();
-        let (digits, factor) = SUFFIXES
-            .iter()
-            .find_map(|(suffix, factor)| Some((text.strip_suffix(suffix)?.trim_end(), *factor)))
-            .unwrap_or((text, 1));
-        if let Ok(whole) = digits.parse::<u64>() {
-            return whole.checked_mul(factor).map(Self).ok_or_else(bad);
-        }
-        let (whole, tenths) = digits.split_once('.').ok_or_else(bad)?;
-        let fraction: u64 = tenths.parse().map_err(|_| bad())?;
-        let scale =
-            u32::try_from(tenths.len()).ok().and_then(|n| 10_u64.checked_pow(n)).ok_or_else(bad)?;
-        let whole =
-            whole.parse::<u64>().ok().and_then(|n| n.checked_mul(factor)).ok_or_else(bad)?;
-        let rest = factor.checked_mul(fraction).ok_or_else(bad)? / scale;
-        whole.checked_add(rest).map(Self).ok_or_else(bad)
     }
 }
 
@@ -120,40 +71,67 @@ impl fmt::Display for Bytes {
 #[schema(value_type = u64, example = 2000)]
 pub struct MilliCpu(pub u64);
 
-/// A whole number of seconds.
+/// A whole number of seconds. Requests may also give a string with units, such as `1h30m`.
 #[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    ToSchema,
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, ToSchema,
 )]
 #[serde(transparent)]
 #[schema(value_type = u64, example = 60)]
 pub struct Seconds(pub u64);
 
-impl FromStr for Seconds {
-    type Err = Error;
+/// Splits `1.5 GiB` into `1.5` and `GiB`.
+fn split_number(text: &str) -> (&str, &str) {
+    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    (&text[..end], text[end..].trim_start())
+}
 
-    /// `90`, `90s`, `5m`, `2h`, `7d`.
-    fn from_str(text: &str) -> Result<Self> {
-        let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86400)];
-        let (digits, factor) = units
-            .iter()
-            .find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)))
-            .unwrap_or((text, 1));
-        let seconds = digits.parse::<u64>().ok().and_then(|n| n.checked_mul(factor));
-        seconds.map(Self).ok_or_else(|| {
-            Error::new(crate::Code::Invalid, format!("\"{text}\" is not a duration"))
-                .hint("write a number with a unit, such as 60s, 5m or 2h")
-        })
+/// Multiplies a decimal number by `factor`, exactly, and rounds down.
+fn scale(number: &str, factor: u64) -> Option<u128> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let divisor = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    Some(digits.checked_mul(u128::from(factor))? / u128::from(divisor))
+}
+
+/// Decodes a quantity from a number of its base unit, or from text with a unit.
+struct QuantityVisitor {
+    expected: &'static str,
+    parse: fn(&str) -> Result<u64>,
+}
+
+impl de::Visitor<'_> for QuantityVisitor {
+    type Value = u64;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.expected)
+    }
+
+    fn visit_u64<E: de::Error>(self, number: u64) -> Result<u64, E> {
+        Ok(number)
+    }
+
+    fn visit_i64<E: de::Error>(self, number: i64) -> Result<u64, E> {
+        u64::try_from(number).map_err(|_| E::invalid_value(de::Unexpected::Signed(number), &self))
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<u64, E> {
+        (self.parse)(text).map_err(|error| E::custom(error.with_hint()))
+    }
+}
+
+impl<'de> Deserialize<'de> for Bytes {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let expected = "a number of bytes or a size such as \"4GiB\"";
+        let parse = |text: &str| text.parse::<Self>().map(|bytes| bytes.0);
+        from.deserialize_any(QuantityVisitor { expected, parse }).map(Self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Seconds {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let expected = "a number of seconds or a duration such as \"1h30m\"";
+        let parse = |text: &str| text.parse::<Self>().map(|seconds| seconds.0);
+        from.deserialize_any(QuantityVisitor { expected, parse }).map(Self)
     }
 }
 
@@ -225,6 +203,33 @@ mod tests {
         {
             assert!(read(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn the_cases_shared_with_the_console_hold() {
+        let cases: Vec<serde_json::Value> =
+            serde_json::from_str(include_str!("units/cases.json")).unwrap();
+        for case in cases {
+            let text = case["text"].as_str().unwrap();
+            let size = |measure| Bytes::parse_as(text, measure).map(|bytes| bytes.0);
+            let parsed = match case["as"].as_str().unwrap() {
+                "memory" => size(Measure::Memory),
+                "storage" => size(Measure::Storage),
+                "bandwidth" => size(Measure::Bandwidth),
+                _ => text.parse::<Seconds>().map(|seconds| seconds.0),
+            };
+            match case["error"].as_str() {
+                Some(part) => assert!(parsed.unwrap_err().with_hint().contains(part), "{case}"),
+                None => assert_eq!(parsed.ok(), case["value"].as_u64(), "{case}"),
+            }
+        }
+    }
+
+    #[test]
+    fn quantities_decode_from_numbers_and_text_and_encode_as_numbers() {
+        let decoded: (Bytes, Bytes, Seconds) = serde_json::from_str(r#"[7, "1k", "1m"]"#).unwrap();
+        assert_eq!(serde_json::to_string(&decoded).unwrap(), "[7,1024,60]");
+        assert!(serde_json::from_str::<Bytes>("-1").is_err());
     }
 
     #[test]

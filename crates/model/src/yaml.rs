@@ -7,9 +7,12 @@
 mod events;
 
 use std::collections::BTreeMap;
+use std::fmt::Write;
 
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+use crate::json::UniqueKeys;
 use events::{Event, Events};
 
 /// Maximum length of the text, and of all its scalars and tags after alias expansion.
@@ -34,16 +37,21 @@ pub enum YamlError {
     NotMapping,
 }
 
-/// Parses one document.
+/// Parses one document. A duplicate key is an error.
 pub fn parse(text: &str) -> Result<Value, YamlError> {
+    deserialize::<UniqueKeys>(text).map(|document| document.0)
+}
+
+fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     check(text)?;
     serde_norway::from_str(text).map_err(|error| YamlError::Syntax(error.to_string()))
 }
 
-/// Parses one document that is a mapping. An empty document is an empty mapping.
+/// Parses one document that is a mapping. An empty document is an empty mapping. Of duplicate keys
+/// the last one wins, as in cloud-init.
 pub fn parse_mapping(text: &str) -> Result<Map<String, Value>, YamlError> {
-    match parse(text)? {
+    match deserialize::<Value>(text)? {
         Value::Object(mapping) => Ok(mapping),
         Value::Null => Ok(Map::new()),
         _ => Err(YamlError::NotMapping),
@@ -57,10 +65,43 @@ pub fn check(text: &str) -> Result<(), YamlError> {
     }
     let mut events = Events::new(text)?;
     let mut meter = Meter::default();
-    while let Some(event) = events.read()? {
+    while let Some(event) = events.read().map_err(|error| blame_tab(text, error))? {
         meter.add(event)?;
     }
     Ok(())
+}
+
+/// Names a tab in the indentation of the offending line, which libyaml's message does not.
+fn blame_tab(text: &str, error: YamlError) -> YamlError {
+    let YamlError::Syntax(message) = &error else { return error };
+    let has_tab = |line: &str| line.trim_start_matches(' ').starts_with('\t');
+    let is_blamed = |number: usize| message.contains(&format!("at line {number} "));
+    if text.lines().zip(1..).any(|(line, number)| has_tab(line) && is_blamed(number)) {
+        return YamlError::Syntax(format!("{message}; indent with spaces, not tabs"));
+    }
+    error
+}
+
+/// Writes a document with every string quoted. cloud-init reads YAML 1.1, in which an unquoted
+/// `12:34:56` is a number and `no` is a boolean.
+pub fn to_quoted(document: &Value) -> String {
+    let json = match document.as_object().filter(|mapping| !mapping.is_empty()) {
+        Some(mapping) => mapping.iter().fold(String::new(), |mut lines, (key, value)| {
+            let _ = writeln!(lines, "{}: {value}", Value::from(key.as_str()));
+            lines
+        }),
+        None => format!("{document}\n"),
+    };
+    let mut yaml = String::with_capacity(json.len());
+    for c in json.chars() {
+        // JSON allows these in a string; YAML 1.1 refuses them or reads a line break.
+        if matches!(c, '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}') {
+            let _ = write!(yaml, "\\u{:04x}", u32::from(c));
+        } else {
+            yaml.push(c);
+        }
+    }
+    yaml
 }
 
 /// The size of a node with its aliases expanded.
@@ -177,6 +218,20 @@ mod tests {
     }
 
     #[test]
+    fn a_duplicate_key_is_named() {
+        let message = parse("spec:\n  cpus: 4\n  cpus: 2\n").unwrap_err().to_string();
+        assert!(message.contains("duplicate key \"cpus\""), "{message}");
+    }
+
+    #[test]
+    fn written_strings_are_quoted() {
+        let document = json!({"a": "12:34:56", "b": ["no", 1], "c": "\u{85}ä"});
+        let text = to_quoted(&document);
+        assert_eq!(text, "\"a\": \"12:34:56\"\n\"b\": [\"no\",1]\n\"c\": \"\\u0085ä\"\n");
+        assert_eq!(parse(&text), Ok(document));
+    }
+
+    #[test]
     fn alias_expansion_is_limited() {
         let flat = format!("a: &a [{}]\nb: [{}]", "x,".repeat(15_000), "*a,".repeat(10_000));
         assert_eq!(parse(&flat), Err(YamlError::TooManyValues));
@@ -203,6 +258,7 @@ mod tests {
     fn syntax_errors_name_their_cause() {
         let message = |text| check(text).unwrap_err().to_string();
         assert!(message("a:\n\t- b").contains("at line 2"));
+        assert!(message("a:\n\t- b").contains("not tabs"));
         assert!(message("a: &a [*a]").contains("*a is undefined or refers to itself"));
         assert!(message("[&a x, &a y, *a, &b z]").contains("&a is defined twice"));
         assert!(message("a: \0").contains("control characters"));

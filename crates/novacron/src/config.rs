@@ -1,15 +1,18 @@
 //! Server settings. The command line overrides the TOML file, which overrides the embedded
 //! defaults.
 
+mod values;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use novacron_api::RateLimits;
-use novacron_cli::Globals;
+use novacron_cli::{Globals, expand_home};
 use novacron_cluster::ClusterConfig;
-use novacron_model::{Bytes, Name, Seconds};
+use novacron_model::units::Measure;
+use novacron_model::{Bytes, Name, Seconds, text};
 use novacron_storage::catalogue::Catalogue;
 use serde::{Deserialize, Serialize};
 
@@ -107,7 +110,9 @@ impl Default for Log {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
+    #[serde(alias = "TEXT", alias = "Text")]
     Text,
+    #[serde(alias = "JSON", alias = "Json")]
     Json,
 }
 
@@ -163,6 +168,7 @@ impl Default for Backup {
 #[serde(deny_unknown_fields, default)]
 pub struct Metrics {
     /// Metrics sampling interval in seconds.
+    #[serde(deserialize_with = "values::seconds")]
     pub interval: u64,
     pub metrics_vms: usize,
 }
@@ -182,6 +188,7 @@ impl Default for Metrics {
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct History {
+    #[serde(deserialize_with = "values::days")]
     pub keep_days: u64,
     /// URL of a PostgreSQL mirror. Default: only the embedded database.
     pub url: Option<String>,
@@ -208,8 +215,11 @@ impl Config {
     /// Reads a settings file on top of the defaults. Without a path, returns the defaults.
     pub fn read(path: Option<&Path>) -> Result<Self> {
         let Some(path) = path else { return Self::parse("") };
-        let text = std::fs::read_to_string(path)
+        let bytes = std::fs::read(expand_home(path))
             .with_context(|| format!("cannot read {}", path.display()))
+            .context(Misconfigured)?;
+        let text = text::decode(&bytes)
+            .map_err(|error| anyhow::anyhow!("{} {error}", path.display()))
             .context(Misconfigured)?;
         Self::parse(&text).with_context(|| format!("in {}", path.display())).context(Misconfigured)
     }
@@ -227,8 +237,24 @@ impl Config {
         ClusterConfig { name: self.name.clone(), listen, advertise }
     }
 
+    /// Replaces a leading `~` in every path.
+    fn expand_paths(&mut self) {
+        let Self { data_dir, tls, backup, qemu, images, .. } = self;
+        let optional = [data_dir, &mut tls.cert, &mut tls.key, &mut backup.dir];
+        for path in optional.into_iter().flatten().chain([&mut qemu.binary]) {
+            *path = expand_home(path);
+        }
+        if let Some(catalogue) = &mut images.catalogue {
+            *catalogue = expand_home(Path::new(catalogue.as_str())).display().to_string();
+        }
+    }
+
     fn parse(text: &str) -> Result<Self> {
-        let config: Self = toml::from_str(text)?;
+        let mut config: Self = toml::from_str(text)?;
+        config.expand_paths();
+        config.log.level = values::log_filter(&config.log.level)?;
+        let max_size = config.images.max_virtual_size;
+        Measure::Storage.check_unitless(max_size.0).context("[images] max_virtual_size")?;
         if config.tls.cert.is_some() != config.tls.key.is_some() {
             bail!("[tls] needs both cert and key, or neither");
         }
@@ -278,6 +304,22 @@ mod tests {
     #[test]
     fn the_deprecated_section_name_sets_the_metrics() {
         assert_eq!(Config::parse("[figures]\ninterval = 7").unwrap().metrics.interval, 7);
+    }
+
+    #[test]
+    fn values_are_read_as_people_write_them() {
+        let config = Config::parse(
+            "data_dir = '~/nova'\nlog.level = 'Warning, openraft=ERR'\nmetrics.interval = '10s'\n\
+             images.max_virtual_size = '1T'\nhistory.keep_days = '2w'",
+        )
+        .unwrap();
+        assert_eq!(config.data_dir, std::env::home_dir().map(|home| home.join("nova")));
+        assert_eq!(config.log.level, "warn,openraft=error");
+        assert_eq!((config.metrics.interval, config.history.keep_days), (10, 14));
+        assert_eq!(config.images.max_virtual_size, Bytes::gib(1024));
+        for invalid in ["log.level = 'inof'", "images.max_virtual_size = 500"] {
+            assert!(Config::parse(invalid).is_err(), "{invalid}");
+        }
     }
 
     #[test]

@@ -93,7 +93,8 @@ fn main() -> ExitCode {
         eprintln!("novacron: a TLS provider was installed twice");
         return ExitCode::FAILURE;
     }
-    let matches = help::command().get_matches();
+    let matches = novacron_cli::parse_arguments(help::command(), std::env::args_os().collect())
+        .unwrap_or_else(|error| error.exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // The token has been read. Child processes, which handle tenants' data, must not inherit it.
     // SAFETY: no other thread has been started yet.

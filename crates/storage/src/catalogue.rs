@@ -3,10 +3,11 @@
 //! An entry holds the URLs of the image and of its publisher's checksums. Both are fetched on every
 //! import, so a release that the publisher has rebuilt is imported in its current version.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use novacron_model::storage::catalogue::{CatalogueEntry, image_name, is_entry};
-use novacron_model::{Error, Result};
+use novacron_model::storage::checksum::{self, SHA512_DIGITS};
+use novacron_model::{Error, Result, text};
 use serde::Deserialize;
 
 use crate::image::{Checksum, Published, TextFetchError, fetch_text};
@@ -68,7 +69,10 @@ impl Catalogue {
                         )
                 })?
             }
-            (None, Some(sha256)) => Checksum::Sha256(sha256.to_ascii_lowercase()),
+            (None, Some(sum)) => match checksum::parse(&sum)? {
+                digest if digest.len() == SHA512_DIGITS => Checksum::Sha512(digest),
+                digest => Checksum::Sha256(digest),
+            },
             (None, None) => return Err(Error::internal("an entry without a checksum")),
         };
         Ok(Published { name: entry.name, url: entry.url, sum })
@@ -77,7 +81,7 @@ impl Catalogue {
     async fn read(&self) -> Result<Vec<CatalogueEntry>, TextFetchError> {
         let text = match self {
             Self::BuiltIn => BUILT_IN.to_owned(),
-            Self::File(path) => std::fs::read_to_string(path).map_err(|error| {
+            Self::File(path) => read_file(path).map_err(|error| {
                 let message = format!("the catalogue {} cannot be read: {error}", path.display());
                 Error::unavailable(message).hint("check [images] catalogue in the settings")
             })?,
@@ -85,6 +89,11 @@ impl Catalogue {
         };
         Ok(parse(&text)?)
     }
+}
+
+fn read_file(path: &Path) -> std::io::Result<String> {
+    text::decode(&std::fs::read(path)?)
+        .map_err(|error| std::io::Error::other(format!("it {error}")))
 }
 
 /// The error for an unreachable publisher.
@@ -118,7 +127,7 @@ fn parse(text: &str) -> Result<Vec<CatalogueEntry>> {
     for (n, entry) in listing.image.iter().enumerate() {
         let name = &entry.name;
         let is_url = |url: &String| url.starts_with("http://") || url.starts_with("https://");
-        let hex = |sum: &String| sum.len() == 64 && sum.bytes().all(|b| b.is_ascii_hexdigit());
+        let hex = |sum: &String| checksum::parse(sum).is_ok();
         if !is_entry(name) {
             return Err(bad(format!("\"{name}\" is not a valid name, such as debian/12")));
         }
@@ -129,7 +138,9 @@ fn parse(text: &str) -> Result<Vec<CatalogueEntry>> {
             return Err(bad(format!("{name} has a URL that is not http or https")));
         }
         if entry.sums.is_some() == entry.sha256.is_some() || !entry.sha256.iter().all(hex) {
-            return Err(bad(format!("{name} needs either sums or a sha256 of 64 hex digits")));
+            return Err(bad(format!(
+                "{name} needs either sums or a sha256 of 64 or 128 hex digits"
+            )));
         }
     }
     Ok(listing.image)

@@ -16,7 +16,7 @@
 pub mod iso;
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{Cursor, Write};
+use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -104,14 +104,13 @@ fn vendor_data(password: Option<&str>, has_key: bool) -> Result<Option<String>> 
     Ok(Some(format!("#cloud-config\n{}", yaml(&all)?)))
 }
 
-/// Serializes into a buffer of fixed size, because indentation can multiply a document's size.
+/// Serializes with every string quoted. Escapes can multiply a document's size.
 fn yaml(value: &Value) -> Result<String> {
-    let mut buffer = vec![0; TEXT_MAX];
-    let mut cursor = Cursor::new(buffer.as_mut_slice());
-    serde_norway::to_writer(&mut cursor, value)
-        .map_err(|_| invalid("meta_data", "the cloud-init data is larger than 4 MiB"))?;
-    let length = usize::try_from(cursor.position()).unwrap_or(TEXT_MAX);
-    Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
+    let text = novacron_model::yaml::to_quoted(value);
+    if text.len() > TEXT_MAX {
+        return Err(invalid("meta_data", "the cloud-init data is larger than 4 MiB"));
+    }
+    Ok(text)
 }
 
 fn mapping(field: &str, text: &str) -> Result<Map<String, Value>> {
@@ -138,7 +137,8 @@ fn check_hostname(name: &str) -> Result<()> {
 fn check_key(key: &str) -> Result<()> {
     let key = key.trim();
     let fields = key.split_ascii_whitespace().count();
-    if fields >= 2 && !key.contains(char::is_control) && !key.starts_with('#') {
+    if fields >= 2 && !key.contains(|c: char| c.is_control() && c != '\t') && !key.starts_with('#')
+    {
         return Ok(());
     }
     let shown = key.escape_default().take(40).collect::<String>();
@@ -153,6 +153,13 @@ fn invalid(field: &str, message: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_password_that_yaml_1_1_reads_as_a_number_is_quoted() {
+        let disk = build(Uuid::nil(), "no", &CloudInit::default(), Some("12:34:56")).unwrap();
+        let disk = String::from_utf8_lossy(&disk);
+        assert!(disk.contains("\"12:34:56\"") && disk.contains(": \"no\""));
+    }
 
     #[test]
     fn meta_data_that_grows_when_it_is_serialized_is_refused() {

@@ -53,7 +53,8 @@ fn filter(ctx: &ResolverContext<'_>) -> async_graphql::Result<Filter> {
 }
 
 fn time(ctx: &ResolverContext<'_>, name: &str) -> async_graphql::Result<Option<Time>> {
-    let time = text(ctx, name)?.map(|text| text.parse::<Time>()).transpose();
+    let time =
+        text(ctx, name)?.map(|text| Time::parse_past(&text, crate::entropy::now())).transpose();
     time.map_err(|error| failed(ApiError::malformed(error.at(name))))
 }
 

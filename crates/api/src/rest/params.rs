@@ -59,10 +59,11 @@ impl Params {
         number.map(Some).ok_or_else(|| bad(name, &format!("not a number from {start} to {end}")))
     }
 
-    /// RFC 3339.
+    /// RFC 3339, a date, or a duration before now.
     pub fn time(&self, name: &str) -> ApiResult<Option<Time>> {
-        let time = self.text(name).map(str::parse::<Time>).transpose();
-        time.map_err(|error| bad(name, &error.message))
+        let time =
+            self.text(name).map(|text| Time::parse_past(text, crate::entropy::now())).transpose();
+        time.map_err(|error| bad(name, &error.with_hint()))
     }
 
     /// Parses a parameter as an enum value.

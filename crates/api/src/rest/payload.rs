@@ -9,7 +9,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
-use novacron_model::{Code, Error};
+use novacron_model::{Code, Error, json, text};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -76,9 +76,11 @@ impl FromRequest<Arc<Api>> for Payload {
             return Ok(Self(None));
         }
         check_type(&parts.headers)?;
-        let mut value = serde_json::from_slice(&bytes).map_err(|error| {
-            let error = Error::new(Code::Invalid, format!("the body is not JSON: {error}"));
-            ApiError::malformed(error)
+        let malformed = |message: String| ApiError::malformed(Error::new(Code::Invalid, message));
+        let text = text::decode(&bytes).map_err(|error| malformed(format!("the body {error}")))?;
+        let mut value = json::parse(&text).map_err(|error| {
+            let problem = if error.is_data() { "has a" } else { "is not JSON:" };
+            malformed(format!("the body {problem} {error}"))
         })?;
         body::whole_numbers(&mut value);
         Ok(Self(Some(value)))

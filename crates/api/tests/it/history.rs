@@ -79,7 +79,7 @@ async fn history_is_paged_and_filtered() {
     let events = "/v1/projects/default/history/events?object=network/a";
     let events = server.get(events).await.expect(StatusCode::OK);
     assert_eq!(events["items"][0]["kind"], "network.created");
-    server.get(&format!("{AUDIT}?since=yesterday")).await.problem(400, "since");
+    server.get(&format!("{AUDIT}?since=soon")).await.problem(400, "since");
     server.get(&format!("{AUDIT}?page_token=x")).await.problem(422, "page_token");
     server.get("/v1/projects/none/history/audit").await.problem(404, "");
 }

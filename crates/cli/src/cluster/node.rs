@@ -10,7 +10,7 @@ use novacron_model::cluster::node::HypervisorReport;
 use novacron_model::{Bytes, Node, Object};
 use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, put, typed};
+use crate::args::{LabelArgs, memory_size, put};
 use crate::failure::Result;
 use crate::monitoring::metrics;
 use crate::resource_kind::ResourceKind;
@@ -119,7 +119,7 @@ pub struct SetArgs {
     #[arg(long, value_name = "FACTOR")]
     memory_overcommit: Option<f64>,
     /// Memory reserved for the host
-    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    #[arg(long, value_name = "SIZE", value_parser = memory_size)]
     memory_reserved: Option<Bytes>,
     /// Failure domain, such as a rack or room; voters are spread across zones; "" for none
     #[arg(long)]

@@ -8,6 +8,7 @@ use crate::session::Session;
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list};
 
 mod clone;
+mod cloud_init;
 mod columns;
 mod console;
 mod create;

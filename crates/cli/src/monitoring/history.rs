@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use novacron_model::{Object, Seconds, Task, Time};
+use novacron_model::{Object, Task, Time};
 use serde::de::DeserializeOwned;
 
 use crate::client::path::query;
@@ -163,12 +163,7 @@ pub async fn save(session: &Session, stream: Stream, export: &ExportArgs) -> Res
 
 /// Parses a point in time: a duration before now (`7d`), a timestamp, or a date in UTC.
 pub fn parse_time(text: &str) -> std::result::Result<Time, String> {
-    if let Ok(Seconds(ago)) = text.parse() {
-        let ago = i64::try_from(ago).unwrap_or(i64::MAX).saturating_mul(1000);
-        return Ok(Time(now().0.saturating_sub(ago)));
-    }
-    let time = text.parse().or_else(|_| format!("{text}T00:00:00Z").parse());
-    time.map_err(|_| "write 7d, 2026-01-31 or 2026-01-31T12:00:00Z".to_owned())
+    Time::parse_past(text, now()).map_err(|error| error.with_hint())
 }
 
 #[cfg(test)]
@@ -183,6 +178,6 @@ mod tests {
         let an_hour_ago = parse_time("1h").unwrap();
         let hour = now().since(an_hour_ago);
         assert!((3_600_000..3_660_000).contains(&hour), "{hour}");
-        assert!(parse_time("yesterday").is_err());
+        assert!(parse_time("soon").is_err());
     }
 }

@@ -8,7 +8,7 @@ use novacron_model::storage::volume::VolumeStatus;
 use novacron_model::{Bytes, Meta, Object, Volume};
 use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, WaitArgs, put, typed};
+use crate::args::{LabelArgs, NewSize, WaitArgs, bandwidth, put, storage_size};
 use crate::client::ApiRequest;
 use crate::client::path::query;
 use crate::compute::vm;
@@ -118,7 +118,7 @@ pub struct LimitArgs {
     #[arg(long, value_name = "N")]
     iops: Option<u32>,
     /// Maximum throughput in bytes per second (100MiB); 0 for no limit
-    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
     bandwidth: Option<Bytes>,
 }
 
@@ -150,7 +150,7 @@ pub struct CreateArgs {
     name: String,
     /// Virtual size (20GiB) [default: the image's size]
     #[arg(long, value_name = "SIZE", required_unless_present = "image",
-        value_parser = typed::<Bytes>)]
+        value_parser = storage_size)]
     size: Option<Bytes>,
     /// Image to initialize the volume from
     #[arg(long)]
@@ -181,7 +181,7 @@ pub struct CloneArgs {
     #[arg(long)]
     snapshot: Option<String>,
     /// Larger size for the copy (40GiB)
-    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    #[arg(long, value_name = "SIZE", value_parser = storage_size)]
     size: Option<Bytes>,
     #[command(flatten)]
     labels: LabelArgs,
@@ -194,9 +194,9 @@ pub struct ResizeArgs {
     /// Name of the volume
     #[arg(value_name = "VOLUME")]
     name: String,
-    /// New virtual size (40GiB); volumes cannot shrink
-    #[arg(value_name = "SIZE", value_parser = typed::<Bytes>)]
-    size: Bytes,
+    /// New virtual size (40GiB), or the amount to add (+10GiB); volumes cannot shrink
+    #[arg(value_name = "SIZE", value_parser = NewSize::storage)]
+    size: NewSize,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -292,10 +292,21 @@ async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
 }
 
 async fn resize(session: &Session, args: &ResizeArgs) -> Result<()> {
-    let patch = json!({"spec": {"size": args.size.0}});
-    let call = ApiRequest::patch(NOUN.path(&session.project, &args.name), &patch);
+    let path = NOUN.path(&session.project, &args.name);
+    let (size, etag) = match args.size {
+        NewSize::Total(size) => (size, None),
+        NewSize::Increase(increase) => {
+            let current = session.client.call(ApiRequest::get(&path)).await?;
+            let size: Bytes = decode_field(&current.value["spec"], "size")?;
+            (Bytes(size.0.saturating_add(increase.0)), current.etag)
+        }
+    };
+    let mut call = ApiRequest::patch(&path, &json!({"spec": {"size": size.0}}));
+    if let Some(etag) = etag {
+        call = call.header(http::header::IF_MATCH, etag);
+    }
     let response = session.client.call(call).await?;
-    let (display_name, size) = (NOUN.display_name(&args.name), args.size);
+    let display_name = NOUN.display_name(&args.name);
     if response.task.is_some() {
         let (wait, sentence) = (args.wait.clone(), format!("{display_name} resized to {size}"));
         return task::wait_and_report(

@@ -6,7 +6,7 @@ use novacron_model::tenancy::quota::{QuotaResource, QuotaSpec, QuotaStatus, Quot
 use novacron_model::{Bytes, Name, Object, ProjectName, Quota, Seconds, Time};
 use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, draft, put, typed};
+use crate::args::{LabelArgs, draft, memory_size, put, storage_size, typed};
 use crate::client::ApiRequest;
 use crate::decode::decode_field;
 use crate::failure::{DENIED, Failure, NOT_FOUND, Result};
@@ -92,8 +92,9 @@ fn limit(text: &str) -> Result<Limit, String> {
     let (resource, amount) = text.split_once('=').ok_or("write WHAT=AMOUNT, such as vms=10")?;
     let resource = typed::<QuotaResource>(resource)?;
     let amount = match amount {
-        "none" => None,
-        _ if resource.is_bytes() => Some(typed::<Bytes>(amount)?.0),
+        _ if amount.eq_ignore_ascii_case("none") => None,
+        _ if resource == QuotaResource::Memory => Some(memory_size(amount)?.0),
+        _ if resource.is_bytes() => Some(storage_size(amount)?.0),
         _ => Some(amount.parse().map_err(|_| format!("\"{amount}\" is not a number"))?),
     };
     Ok((resource, amount))
@@ -260,7 +261,7 @@ mod tests {
         assert_eq!(limit("vms=10"), Ok((QuotaResource::Vms, Some(10))));
         assert_eq!(limit("memory=1GiB"), Ok((QuotaResource::Memory, Some(1 << 30))));
         assert_eq!(limit("storage=none"), Ok((QuotaResource::Storage, None)));
-        for bad in ["vms", "vms=", "vms=-1", "cars=1", "memory=much"] {
+        for bad in ["vms", "vms=", "vms=-1", "cars=1", "memory=much", "memory=64"] {
             assert!(limit(bad).is_err(), "{bad}");
         }
     }

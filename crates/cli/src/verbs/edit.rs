@@ -25,7 +25,9 @@ pub async fn edit<K: Kind>(session: &Session, noun: &ResourceKind<K>, name: &str
     run_editor(&draft.path).await?;
     let after = draft.read()?;
     let change = difference(&before, &after);
-    if change == json!({}) {
+    // An emptied file cancels, as in `git commit`.
+    if change == json!({}) || after.is_null() {
+        draft.remove();
         output::note("nothing changed");
         return Ok(());
     }
@@ -77,11 +79,10 @@ impl Draft {
     }
 
     fn read(&self) -> Result<Value> {
-        let text = std::fs::read_to_string(&self.path)?;
-        novacron_model::yaml::parse(&text).map_err(|error| {
-            Failure::usage(format!("the edited text {error}"))
-                .hint(format!("your text is kept in {}", self.path.display()))
-        })
+        let kept = || format!("your text is kept in {}", self.path.display());
+        let text = crate::input::read_text(&self.path).map_err(|failure| failure.hint(kept()))?;
+        novacron_model::yaml::parse(&text)
+            .map_err(|error| Failure::usage(format!("the edited text {error}")).hint(kept()))
     }
 
     fn remove(self) {

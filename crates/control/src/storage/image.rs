@@ -3,6 +3,7 @@
 
 use novacron_model::request::Draft;
 use novacron_model::storage::catalogue;
+use novacron_model::storage::checksum;
 use novacron_model::storage::image::{ImageSource, ImageSpec, ImageState, ImageStatus};
 use novacron_model::task::Action;
 use novacron_model::{Error, Image, Node, Object, Result, key};
@@ -63,8 +64,9 @@ impl Resource for Image {
 pub(crate) fn import(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    draft: Draft<Image>,
+    mut draft: Draft<Image>,
 ) -> Result<(Object<Image>, Uuid)> {
+    draft.spec.sha256 = draft.spec.sha256.as_deref().map(checksum::parse).transpose()?;
     check(&draft.spec)?;
     let project = request.project_ref()?;
     reference::pool(request.state, txn, &draft.spec.pool, "spec.pool")?;
@@ -173,10 +175,6 @@ fn check(spec: &ImageSpec) -> Result<()> {
                 .hint("examples: debian/12, ubuntu/24.04"));
         }
         ImageSource::Catalogue(_) | ImageSource::Upload {} => (),
-    }
-    let hex = |text: &str| text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    if spec.sha256.as_deref().is_some_and(|sum| sum.len() != 64 || !hex(sum)) {
-        return Err(Error::invalid("spec.sha256", "a SHA-256 has 64 lower-case hex digits"));
     }
     if spec.os.len() > OS_BYTES_MAX || spec.os.chars().any(char::is_control) {
         let message = format!("spec.os must be one line of at most {OS_BYTES_MAX} bytes");

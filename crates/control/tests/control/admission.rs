@@ -100,8 +100,8 @@ fn invalid_vm_error_names_the_field() {
         expect![[r#"invalid spec.memory: 1 MiB of memory is below the minimum of 16 MiB"#]],
     );
     refused(
-        json!({"memory": (32 << 20) + 1}),
-        expect![[r#"invalid spec.memory: the memory of a VM is a whole number of MiB"#]],
+        json!({"memory": 4096}),
+        expect![[r#"invalid spec.memory: 4096 has no unit; did you mean 4096MiB?"#]],
     );
     refused(
         json!({"memory": 64_u64 << 30}),
@@ -188,7 +188,7 @@ fn invalid_vm_error_names_the_field() {
     refused(
         json!({"cloud_init": {"ssh_keys": ["a\nb"]}}),
         expect![[
-            r#"invalid spec.cloud_init.ssh_keys[0]: an SSH key is one line of authorized_keys"#
+            r#"invalid spec.cloud_init.ssh_keys[0]: SSH keys: line 1 is not an SSH public key such as `ssh-ed25519 AAAA… name`"#
         ]],
     );
     refused(
@@ -326,7 +326,9 @@ fn image_source_is_validated() {
     );
     refused(
         json!({"source": {"upload": {}}, "sha256": "AB"}),
-        expect![[r#"invalid spec.sha256: a SHA-256 has 64 lower-case hex digits"#]],
+        expect![[
+            r#"invalid spec.sha256: the checksum is not a SHA-256 (64 hex digits) or SHA-512 (128 hex digits)"#
+        ]],
     );
 }
 

@@ -83,6 +83,8 @@ impl Kind for Vm {
 
     fn summarize(meta: &Meta, spec: &VmSpec, status: &mut VmStatus) {
         status.pending = hardware::pending(spec, status.runtime.as_ref());
+        let user_data = spec.cloud_init.as_ref().and_then(|settings| settings.user_data.as_deref());
+        status.warning = user_data.and_then(cloud_init::user_data::header_warning).map(Into::into);
         // Why the VM is unscheduled, or what is wrong with its node.
         let placed = status.placement.as_ref().and_then(|placement| placement.reason.clone());
         (status.state, status.reason) = match (&status.runtime, &status.placement) {
@@ -330,6 +332,9 @@ pub struct VmStatus {
     /// Derived: spec changes that take effect at the next start.
     #[serde(default)]
     pub pending: Vec<Pending>,
+    /// Derived: a setting that is valid but will probably have no effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// Writer: the scheduler.
     #[serde(default)]
     pub placement: Option<Placement>,

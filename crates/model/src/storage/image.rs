@@ -58,9 +58,10 @@ impl Kind for Image {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ImageSpec {
     pub source: ImageSource,
-    /// Lower-case hex SHA-256 that the source must have.
+    /// The SHA-256 or SHA-512 that the source must have, in lower-case hex. Requests may also give
+    /// `sha256:HEX` or a line of `sha256sum` or `sha512sum`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(pattern = "^[0-9a-f]{64}$")]
+    #[schema(pattern = "[0-9a-fA-F]{64}")]
     pub sha256: Option<String>,
     #[serde(default = "crate::storage::volume::default_pool")]
     pub pool: Name,

@@ -167,7 +167,9 @@ impl FromStr for QuotaResource {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let found = Self::ALL.into_iter().find(|resource| resource.as_str() == text);
+        let found = Self::ALL
+            .into_iter()
+            .find(|resource| crate::text::same_keyword(resource.as_str(), text));
         found.ok_or_else(|| {
             let known = Self::ALL.map(Self::as_str).join(", ");
             Error::new(Code::Invalid, format!("unknown quota resource \"{text}\""))

@@ -8,6 +8,7 @@ use std::path::Path;
 use bytes::Bytes as Chunk;
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use novacron_model::storage::checksum::SHA512_DIGITS;
 use novacron_model::task::step as steps;
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
@@ -71,7 +72,7 @@ pub async fn receive(
         }
         Source::File(file) => local_file::receive(staging, file, sha256, limit, progress).await?,
     };
-    accept(staging, &received, sha256)?;
+    accept(staging, &received, sha256).await?;
     Ok(received)
 }
 
@@ -89,12 +90,7 @@ fn unreached(name: &str, failure: FetchError) -> Error {
 async fn check_published(path: &Path, received: &ReceivedSource, sum: Checksum) -> Result<()> {
     let (found, wanted, kind) = match sum {
         Checksum::Sha256(wanted) => (received.sha256.clone(), wanted, "SHA-256"),
-        Checksum::Sha512(wanted) => {
-            let path = path.to_owned();
-            let hashed = tokio::task::spawn_blocking(move || sha512(&path)).await;
-            let lost = |error| Error::internal(format!("the hashing task failed: {error}"));
-            (hashed.map_err(lost)??, wanted, "SHA-512")
-        }
+        Checksum::Sha512(wanted) => (sha512(path).await?, wanted, "SHA-512"),
     };
     if found == wanted {
         return Ok(());
@@ -104,7 +100,13 @@ async fn check_published(path: &Path, received: &ReceivedSource, sum: Checksum) 
         .hint("the publisher may be updating it; try again in an hour"))
 }
 
-fn sha512(path: &Path) -> Result<String> {
+async fn sha512(path: &Path) -> Result<String> {
+    let path = path.to_owned();
+    let hashed = tokio::task::spawn_blocking(move || sha512_blocking(&path)).await;
+    hashed.map_err(|error| Error::internal(format!("the hashing task failed: {error}")))?
+}
+
+fn sha512_blocking(path: &Path) -> Result<String> {
     let mut file = fs::File::open(path).map_err(io_error::at(path, "read"))?;
     let (mut hash, mut buffer) = (Sha512::new(), vec![0; 1 << 20]);
     loop {
@@ -116,12 +118,17 @@ fn sha512(path: &Path) -> Result<String> {
 }
 
 /// The commit point of receiving: verifies the file [`PART`] and renames it to the source file.
-pub fn accept(staging: &Path, received: &ReceivedSource, sha256: Option<&str>) -> Result<()> {
+/// `wanted` is a SHA-256 or SHA-512 in lower-case hex.
+pub async fn accept(staging: &Path, received: &ReceivedSource, wanted: Option<&str>) -> Result<()> {
     if received.size == Bytes(0) {
         return Err(Error::invalid("spec.source", "the image is empty"));
     }
-    if let Some(wanted) = sha256.filter(|wanted| *wanted != received.sha256) {
-        let message = format!("the image's SHA-256 is {}, not {wanted}", received.sha256);
+    let (kind, found) = match wanted.map(str::len) {
+        Some(SHA512_DIGITS) => ("SHA-512", sha512(&staging.join(PART)).await?),
+        _ => ("SHA-256", received.sha256.clone()),
+    };
+    if let Some(wanted) = wanted.filter(|wanted| *wanted != found) {
+        let message = format!("the image's {kind} is {found}, not {wanted}");
         return Err(Error::invalid("spec.sha256", message).hint(
             "the file is damaged or is a different file; compare with its publisher's checksum",
         ));

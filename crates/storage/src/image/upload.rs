@@ -154,7 +154,7 @@ pub async fn take(
 /// Completes an upload whose data has all been received.
 pub async fn finish(staging: &Path, sink: Sink, sha256: Option<&str>) -> Result<Uploaded> {
     let received = sink.finish().await?;
-    accept(staging, &received, sha256)?;
+    accept(staging, &received, sha256).await?;
     Ok(Uploaded { offset: received.size, complete: true })
 }
 

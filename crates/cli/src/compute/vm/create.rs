@@ -1,21 +1,20 @@
 //! `launch` and `create`: build a new VM's spec from flags.
 
-use std::path::{Path, PathBuf};
-
 use clap::{Args, ValueEnum};
 use novacron_model::Bytes;
 use novacron_model::request::PortText;
 use serde_json::{Value, json};
 
+use super::cloud_init::CloudInitArgs;
 use super::ha::HaArgs;
 use super::hardware::{self, HardwareArgs};
 use super::placement::PlacementArgs;
 use super::{NOUN, ssh_keys};
-use crate::args::{LabelArgs, WaitArgs, draft, put, typed};
+use crate::args::{LabelArgs, WaitArgs, draft, memory_size, put, storage_size, typed, whole_mib};
 use crate::failure::{Failure, Result};
 use crate::globals::home;
 use crate::session::Session;
-use crate::{output, prompt, task};
+use crate::{output, task};
 
 #[derive(Debug, Clone, Args)]
 pub struct LaunchArgs {
@@ -46,10 +45,10 @@ struct SpecArgs {
     #[arg(long, value_name = "N")]
     cpus: Option<u32>,
     /// Memory size (512MiB, 4GiB) [default: 2GiB]
-    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    #[arg(long, value_name = "SIZE", value_parser = memory_size)]
     memory: Option<Bytes>,
     /// Size of the root disk (20GiB) [default: 10GiB, or the image's size if larger]
-    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    #[arg(long, value_name = "SIZE", value_parser = storage_size)]
     disk: Option<Bytes>,
     /// Storage pool for the root disk
     #[arg(long)]
@@ -84,29 +83,10 @@ struct SpecArgs {
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "First boot")]
 struct GuestArgs {
-    /// File with cloud-init user data
-    #[arg(long, value_name = "FILE")]
-    cloud_init: Option<PathBuf>,
-    /// File with additional cloud-init meta-data
-    #[arg(long, value_name = "FILE")]
-    meta_data: Option<PathBuf>,
-    /// File with cloud-init network-config
-    #[arg(long, value_name = "FILE")]
-    network_config: Option<PathBuf>,
-    /// Host name of the guest [default: the VM's name]
-    #[arg(long)]
-    hostname: Option<String>,
-    /// File with SSH public keys to authorize; may be repeated
-    #[arg(long = "ssh-key", value_name = "FILE")]
-    ssh_keys: Vec<PathBuf>,
+    #[command(flatten)]
+    cloud_init: CloudInitArgs,
     #[arg(long, help = "Do not add your own public keys (~/.ssh/*.pub)")]
     no_ssh_key: bool,
-    /// Password of the default user; visible in this machine's process list while the command runs
-    #[arg(long, conflicts_with = "password_stdin")]
-    password: Option<String>,
-    /// Read the password of the default user from stdin
-    #[arg(long)]
-    password_stdin: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -172,7 +152,7 @@ fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
     let mut spec = json!({});
     put(&mut spec, "image", image);
     put(&mut spec, "cpus", args.cpus);
-    put(&mut spec, "memory", args.memory.map(|memory| memory.0));
+    put(&mut spec, "memory", args.memory.map(whole_mib));
     put(&mut spec, "restart", args.restart.map(Restart::api_name));
     args.ha.put(&mut spec);
     args.hardware.put(&mut spec);
@@ -212,9 +192,7 @@ pub(super) fn ports(ports: &[PortText]) -> Result<Value> {
 }
 
 fn cloud_init(has_image: bool, args: &GuestArgs) -> Result<Option<Value>> {
-    let mut cloud_init = json!({});
-    let mut keys =
-        args.ssh_keys.iter().map(|path| ssh_keys::read(path)).collect::<Result<Vec<_>>>()?.concat();
+    let mut keys = Vec::new();
     if has_image && !args.no_ssh_key {
         let own = ssh_keys::own(&home().join(".ssh"));
         if !own.is_empty() {
@@ -223,31 +201,7 @@ fn cloud_init(has_image: bool, args: &GuestArgs) -> Result<Option<Value>> {
         }
         keys.extend(own.into_iter().flat_map(|(_, keys)| keys));
     }
-    if !keys.is_empty() {
-        keys.sort();
-        keys.dedup();
-        cloud_init["ssh_keys"] = json!(keys);
-    }
-    put(&mut cloud_init, "hostname", args.hostname.as_deref());
-    put(&mut cloud_init, "password", password(args)?);
-    put(&mut cloud_init, "user_data", text(args.cloud_init.as_deref())?);
-    put(&mut cloud_init, "meta_data", text(args.meta_data.as_deref())?);
-    put(&mut cloud_init, "network_config", text(args.network_config.as_deref())?);
-    Ok(Some(cloud_init).filter(|cloud_init| *cloud_init != json!({})))
-}
-
-fn password(args: &GuestArgs) -> Result<Option<String>> {
-    if args.password_stdin {
-        return prompt::secret_from_stdin("password").map(Some);
-    }
-    Ok(args.password.clone())
-}
-
-fn text(path: Option<&Path>) -> Result<Option<String>> {
-    let Some(path) = path else { return Ok(None) };
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| Failure::usage(format!("{} cannot be read: {error}", path.display())))?;
-    Ok(Some(text))
+    args.cloud_init.settings(keys)
 }
 
 #[cfg(test)]
@@ -275,8 +229,10 @@ mod tests {
             restart: Some(Restart::Always),
             guest: GuestArgs {
                 no_ssh_key: true,
-                password: Some("x".into()),
-                ..GuestArgs::default()
+                cloud_init: CloudInitArgs {
+                    password: Some("x".into()),
+                    ..CloudInitArgs::default()
+                },
             },
             ..SpecArgs::default()
         };

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::NOUN;
-use crate::args::{WaitArgs, put, typed};
+use crate::args::{WaitArgs, bandwidth, put, typed};
 use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::Session;
@@ -34,7 +34,7 @@ pub struct MigrateArgs {
     #[arg(long, value_enum)]
     mode: Option<Mode>,
     /// Bandwidth limit per second for memory transfer, such as 100MiB [default: unlimited]
-    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
     bandwidth: Option<Bytes>,
     #[command(flatten)]
     wait: WaitArgs,
@@ -105,10 +105,7 @@ impl std::str::FromStr for Millis {
 
     /// Parses `300ms`, or any duration that [`Seconds`] accepts.
     fn from_str(text: &str) -> std::result::Result<Self, Error> {
-        match text.strip_suffix("ms").map(str::parse::<u64>) {
-            Some(Ok(millis)) => Ok(Self(millis)),
-            _ => text.parse::<Seconds>().map(|seconds| Self(seconds.0.saturating_mul(1000))),
-        }
+        novacron_model::units::parse_millis(text).map(Self)
     }
 }
 

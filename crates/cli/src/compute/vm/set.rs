@@ -6,9 +6,10 @@ use novacron_model::Bytes;
 use novacron_model::request::PortText;
 use serde_json::{Value, json};
 
+use super::cloud_init::CloudInitArgs;
 use super::ha::HaArgs;
 use super::{NOUN, create, hardware, placement};
-use crate::args::{LabelArgs, put, typed};
+use crate::args::{LabelArgs, memory_size, put, typed, whole_mib};
 use crate::failure::Result;
 use crate::session::Session;
 use crate::verbs::set;
@@ -22,7 +23,7 @@ pub struct SetArgs {
     #[arg(long, value_name = "N")]
     cpus: Option<u32>,
     /// Memory size (512MiB, 4GiB)
-    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    #[arg(long, value_name = "SIZE", value_parser = memory_size)]
     memory: Option<Bytes>,
     /// Restart policy when the guest exits; always includes a clean shutdown
     #[arg(long, value_enum)]
@@ -53,15 +54,20 @@ pub struct SetArgs {
     no_group: bool,
     #[command(flatten)]
     labels: LabelArgs,
+    #[command(flatten)]
+    cloud_init: CloudInitArgs,
 }
 
 pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     let mut spec = json!({});
     put(&mut spec, "cpus", args.cpus);
-    put(&mut spec, "memory", args.memory.map(|memory| memory.0));
+    put(&mut spec, "memory", args.memory.map(whole_mib));
     put(&mut spec, "restart", args.restart.map(create::Restart::api_name));
     args.ha.put(&mut spec);
     args.hardware.put(&mut spec);
+    let cloud_init = args.cloud_init.settings(Vec::new())?;
+    let changes_cloud_init = cloud_init.is_some();
+    put(&mut spec, "cloud_init", cloud_init);
     if args.no_group {
         spec["groups"] = json!([]);
     }
@@ -91,7 +97,14 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
             spec["nics"] = nics(vm["spec"].get("nics"), nic);
         }
     }
-    set::set(session, &NOUN, &args.name, &args.labels, spec).await
+    set::set(session, &NOUN, &args.name, &args.labels, spec).await?;
+    if changes_cloud_init && session.is_table() {
+        crate::output::note(
+            "cloud-init applies most settings at the first boot only; if the guest has booted \
+             before, run `cloud-init clean` in it, then stop and start the VM",
+        );
+    }
+    Ok(())
 }
 
 /// Applies `settings` to the first NIC, creating it if the VM has none.

@@ -2,44 +2,42 @@
 
 use std::path::Path;
 
-use crate::failure::{Failure, Result};
+use novacron_model::compute::vm::cloud_init::ssh_key;
 
-/// The `~/.ssh/*.pub` files, sorted by path, with the keys in each. Unreadable files are skipped.
+use crate::failure::{Failure, Result};
+use crate::{input, output};
+
+/// The `~/.ssh/*.pub` files, sorted by path, with the keys in each. A file that cannot be used is
+/// skipped with a warning.
 pub fn own(directory: &Path) -> Vec<(String, Vec<String>)> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut files: Vec<_> = entries
-        .map(|entry| entry.path())
-        .filter(|path| path.extension().is_some_and(|extension| extension == "pub"))
-        .filter_map(|path| {
-            Some((path.display().to_string(), keys(&std::fs::read_to_string(&path).ok()?)))
-        })
-        .filter(|(_, keys)| !keys.is_empty())
-        .collect();
+    let mut files = Vec::new();
+    for path in entries.map(|entry| entry.path()) {
+        if path.extension().is_some_and(|extension| extension == "pub") {
+            match read(&path) {
+                Ok(keys) => files.push((path.display().to_string(), keys)),
+                Err(failure) => output::note(format!("warning: skipping {}", failure.message)),
+            }
+        }
+    }
     files.sort();
     files
 }
 
-/// Reads the public keys in a file. Fails if there are none.
+/// Reads all public keys in a file. Fails if there are none, or if a line is not a key. `path` may
+/// also be a key itself.
 pub fn read(path: &Path) -> Result<Vec<String>> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| Failure::usage(format!("{} cannot be read: {error}", path.display())))?;
-    let keys = keys(&text);
+    let literal = path.to_str().filter(|text| text.contains(" AAAA") && !path.exists());
+    let (name, text) = match literal {
+        Some(key) => ("--ssh-key".to_owned(), key.to_owned()),
+        None => (input::display_name(path), input::read_text(path)?),
+    };
+    let keys = ssh_key::parse(&text).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
     if keys.is_empty() {
-        return Err(Failure::usage(format!("{} contains no public key", path.display()))
+        return Err(Failure::usage(format!("{name} contains no public key"))
             .hint("give the file that ends with .pub"));
     }
     Ok(keys)
-}
-
-/// The lines that start with a public key type (`sshd(8)`). A private key given by mistake has no
-/// such line.
-fn keys(text: &str) -> Vec<String> {
-    let kinds = ["ssh-", "ecdsa-", "sk-ssh-", "sk-ecdsa-"];
-    text.lines()
-        .map(str::trim)
-        .filter(|line| kinds.iter().any(|kind| line.starts_with(kind)) && line.contains(' '))
-        .map(str::to_owned)
-        .collect()
 }
 
 #[cfg(test)]

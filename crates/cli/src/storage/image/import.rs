@@ -6,6 +6,7 @@ use std::path::Path;
 
 use clap::Args;
 use novacron_model::storage::catalogue::{image_name, is_entry};
+use novacron_model::storage::checksum;
 use novacron_model::storage::image::ImageMachine;
 use serde_json::json;
 
@@ -24,8 +25,8 @@ pub struct ImportArgs {
     /// Name of the image [default: derived from the source]
     #[arg(long, value_name = "IMAGE")]
     name: Option<String>,
-    /// Expected SHA-256 checksum of the source (hex)
-    #[arg(long, value_name = "HEX")]
+    /// Expected SHA-256 or SHA-512 of the source: HEX, sha256:HEX or a line of sha256sum
+    #[arg(long, value_name = "HEX", visible_alias = "checksum", alias = "sha512")]
     sha256: Option<String>,
     /// Operating system of the image, such as "Debian 12"
     #[arg(long, value_name = "TEXT")]
@@ -93,7 +94,7 @@ pub async fn import_vm_export(
 
 async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<ApiResponse> {
     let mut spec = json!({});
-    put(&mut spec, "sha256", args.sha256.as_ref().map(|hex| hex.trim().to_ascii_lowercase()));
+    put(&mut spec, "sha256", args.sha256.as_deref().map(checksum::parse).transpose()?);
     put(&mut spec, "os", args.os.as_deref());
     put(&mut spec, "pool", args.pool.as_deref());
     if is_catalogue_entry(&args.source) {

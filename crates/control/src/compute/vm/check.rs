@@ -1,9 +1,11 @@
 //! Validates a VM's spec against itself and the nodes, and encrypts its secrets.
 
+use novacron_model::compute::vm::cloud_init::{ssh_key, user_data};
 use novacron_model::compute::vm::{CloudInit, VmSpec};
 use novacron_model::meta::check_labels;
+use novacron_model::units::Measure;
 use novacron_model::yaml::{self, YamlError};
-use novacron_model::{Bytes, Error, MilliCpu, Node, Object, Result, key};
+use novacron_model::{Bytes, Error, MilliCpu, Node, Object, Result, Secret, key, text};
 use novacron_store::{Snapshot, object};
 
 use crate::admission::Request;
@@ -16,18 +18,22 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 const KEYS_MAX: usize = 64;
 const KEY_BYTES_MAX: usize = 16 << 10;
 
+/// Rounds the memory up to a whole MiB. Too little memory stays as given, for the error message.
+pub(super) fn round_memory(spec: &mut VmSpec) {
+    if spec.memory >= MEMORY_MIN {
+        spec.memory = spec.memory.round_up(Bytes::MIB);
+    }
+}
+
 /// Checks the limits for CPUs and memory, and that at least one empty node could run the VM.
 pub(super) fn size(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     if !(1..=CPUS_MAX).contains(&spec.cpus) {
         let message = format!("a VM has between 1 and {CPUS_MAX} CPUs");
         return Err(Error::invalid("spec.cpus", message));
     }
+    Measure::Memory.check_unitless(spec.memory.0).map_err(|error| error.at("spec.memory"))?;
     if spec.memory < MEMORY_MIN {
         let message = format!("{} of memory is below the minimum of {MEMORY_MIN}", spec.memory);
-        return Err(Error::invalid("spec.memory", message));
-    }
-    if !spec.memory.0.is_multiple_of(Bytes::MIB) {
-        let message = "the memory of a VM is a whole number of MiB";
         return Err(Error::invalid("spec.memory", message));
     }
     if spec.pinned {
@@ -99,21 +105,30 @@ fn largest(
     (of(capacity) < requested).then(|| (node.name().to_owned(), of(capacity)))
 }
 
-/// Validates the cloud-init settings and encrypts the password; `{set: true}` keeps the old one.
+/// Normalizes and validates the cloud-init settings, and encrypts the password; `{set: true}` keeps
+/// the old one.
 pub(super) fn cloud_init(
     request: &Request<'_>,
     new: &mut CloudInit,
     old: Option<&CloudInit>,
 ) -> Result<()> {
     hostname(new.hostname.as_deref())?;
-    ssh_keys(&new.ssh_keys)?;
+    if old.is_none_or(|old| old.ssh_keys != new.ssh_keys) {
+        new.ssh_keys = ssh_keys(&new.ssh_keys)?;
+    }
     let old_text =
         |field: fn(&CloudInit) -> &Option<String>| old.and_then(|it| field(it).as_deref());
-    let mapping = |text: &str| yaml::parse_mapping(text).map(drop);
-    document("user_data", new.user_data.as_deref(), old_text(|it| &it.user_data), user_data)?;
-    document("meta_data", new.meta_data.as_deref(), old_text(|it| &it.meta_data), mapping)?;
-    let old_network = old_text(|it| &it.network_config);
-    document("network_config", new.network_config.as_deref(), old_network, mapping)?;
+    let previous = old_text(|it| &it.user_data);
+    document("user_data", &mut new.user_data, previous, user_data::normalize, user_data::check)?;
+    let previous = old_text(|it| &it.meta_data);
+    document("meta_data", &mut new.meta_data, previous, text::normalize, mapping)?;
+    let previous = old_text(|it| &it.network_config);
+    document("network_config", &mut new.network_config, previous, text::normalize, mapping)?;
+    if let Some(Secret::Plain(password)) = &new.password
+        && password.contains(['\n', '\r', '\0'])
+    {
+        return Err(Error::invalid("spec.cloud_init.password", "the password must be one line"));
+    }
     new.password = request.secret(
         "spec.cloud_init.password",
         new.password.take(),
@@ -126,11 +141,13 @@ pub(super) fn cloud_init(
 /// with an invalid document can still be updated.
 fn document(
     name: &str,
-    new: Option<&str>,
+    new: &mut Option<String>,
     old: Option<&str>,
+    normalize: fn(&str) -> String,
     check: fn(&str) -> Result<(), YamlError>,
 ) -> Result<()> {
-    let Some(text) = new.filter(|_| new != old) else { return Ok(()) };
+    let Some(text) = new.as_mut().filter(|text| Some(text.as_str()) != old) else { return Ok(()) };
+    *text = normalize(text);
     let field = format!("spec.cloud_init.{name}");
     if text.len() > TEXT_BYTES_MAX {
         let message = format!("{field} is longer than {TEXT_BYTES_MAX} bytes");
@@ -139,10 +156,17 @@ fn document(
     check(text).map_err(|error| Error::invalid(field.as_str(), format!("{field} {error}")))
 }
 
-/// User data is YAML only if it has the `#cloud-config` header; it may also be a script or MIME.
-fn user_data(text: &str) -> Result<(), YamlError> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    if text.trim_start().starts_with("#cloud-config") { yaml::check(text) } else { Ok(()) }
+/// Requires a mapping without duplicate keys that fits on the `cidata` disk when it is written.
+fn mapping(text: &str) -> Result<(), YamlError> {
+    let document = yaml::parse(text)?;
+    if !document.is_object() && !document.is_null() {
+        return Err(YamlError::NotMapping);
+    }
+    let others = KEYS_MAX * KEY_BYTES_MAX * 2 + 4 * TEXT_BYTES_MAX;
+    if yaml::to_quoted(&document).len() + others > yaml::MAX_BYTES {
+        return Err(YamlError::TooLarge);
+    }
+    Ok(())
 }
 
 fn hostname(name: Option<&str>) -> Result<()> {
@@ -159,17 +183,25 @@ fn hostname(name: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-fn ssh_keys(keys: &[String]) -> Result<()> {
+/// Converts each entry, which may be a whole key file, to lines of `authorized_keys`.
+fn ssh_keys(entries: &[String]) -> Result<Vec<String>> {
+    let mut keys = Vec::new();
+    for (position, entry) in entries.iter().enumerate() {
+        let field = format!("spec.cloud_init.ssh_keys[{position}]");
+        let invalid = |problem: String| Error::invalid(field.as_str(), problem);
+        let parsed =
+            ssh_key::parse(entry).map_err(|error| invalid(format!("SSH keys: {error}")))?;
+        if parsed.is_empty() {
+            return Err(invalid(format!("{field} contains no SSH public key")));
+        }
+        if parsed.iter().any(|key| key.len() > KEY_BYTES_MAX) {
+            return Err(invalid(format!("an SSH key is longer than {KEY_BYTES_MAX} bytes")));
+        }
+        keys.extend(parsed);
+    }
     if keys.len() > KEYS_MAX {
         let message = format!("more than {KEYS_MAX} SSH keys");
         return Err(Error::invalid("spec.cloud_init.ssh_keys", message));
     }
-    for (position, key) in keys.iter().enumerate() {
-        let is_invalid = key.trim().is_empty() || key.chars().any(|c| c.is_control() && c != '\t');
-        if is_invalid || key.len() > KEY_BYTES_MAX {
-            let field = format!("spec.cloud_init.ssh_keys[{position}]");
-            return Err(Error::invalid(field, "an SSH key is one line of authorized_keys"));
-        }
-    }
-    Ok(())
+    Ok(keys)
 }

@@ -21,6 +21,7 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
     if spec.run == Run::Paused {
         return Err(Error::invalid("spec.run", "a new VM must be running or stopped"));
     }
+    check::round_memory(&mut spec);
     check::size(request.state, &spec)?;
     // A guest created from an image always gets cloud-init data, at least its host name.
     if spec.image.is_some() {

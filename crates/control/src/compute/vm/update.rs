@@ -23,6 +23,7 @@ pub(super) fn update(
 ) -> Result<Admitted> {
     check_not_deleting_or_migrating(old)?;
     check_immutable(old, &new)?;
+    check::round_memory(&mut new.spec);
     hardware::check(&new.spec)?;
     schedule::check(&new.spec)?;
     check::node_selector(&new.spec)?;

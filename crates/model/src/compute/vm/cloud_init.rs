@@ -1,5 +1,8 @@
 //! First-boot configuration of a guest (cloud-init, NoCloud).
 
+pub mod ssh_key;
+pub mod user_data;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -12,7 +15,8 @@ pub struct CloudInit {
     /// Defaults to the VM's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
-    /// Lines of `authorized_keys` for the image's default user.
+    /// Lines of `authorized_keys` for the image's default user. In a request, an entry may also be
+    /// a whole public key file, which is converted to such lines.
     #[serde(default)]
     #[schema(max_items = 64)]
     pub ssh_keys: Vec<String>,

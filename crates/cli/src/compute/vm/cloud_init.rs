@@ -1,0 +1,75 @@
+//! The cloud-init options of `launch`, `create` and `set`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use novacron_model::compute::vm::cloud_init::user_data;
+use serde_json::{Value, json};
+
+use super::ssh_keys;
+use crate::args::put;
+use crate::failure::Result;
+use crate::{input, output, prompt};
+
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "First boot")]
+pub struct CloudInitArgs {
+    /// File with cloud-init user data, or - for stdin
+    #[arg(long, value_name = "FILE", alias = "user-data")]
+    pub cloud_init: Option<PathBuf>,
+    /// File with additional cloud-init meta-data, or - for stdin
+    #[arg(long, value_name = "FILE")]
+    pub meta_data: Option<PathBuf>,
+    /// File with cloud-init network-config, or - for stdin
+    #[arg(long, value_name = "FILE")]
+    pub network_config: Option<PathBuf>,
+    /// Host name of the guest [default: the VM's name]
+    #[arg(long)]
+    pub hostname: Option<String>,
+    /// File with SSH public keys to authorize, - for stdin, or a key itself; may be repeated
+    #[arg(long = "ssh-key", value_name = "FILE")]
+    pub ssh_keys: Vec<PathBuf>,
+    /// Password of the default user; visible in this machine's process list while the command runs
+    #[arg(long, conflicts_with = "password_stdin")]
+    pub password: Option<String>,
+    /// Read the password of the default user from stdin
+    #[arg(long)]
+    pub password_stdin: bool,
+}
+
+impl CloudInitArgs {
+    /// The given fields of `spec.cloud_init`, if any. `keys` are authorized in addition.
+    pub fn settings(&self, mut keys: Vec<String>) -> Result<Option<Value>> {
+        let mut settings = json!({});
+        for path in &self.ssh_keys {
+            keys.extend(ssh_keys::read(path)?);
+        }
+        if !keys.is_empty() {
+            keys.sort();
+            keys.dedup();
+            settings["ssh_keys"] = json!(keys);
+        }
+        let user_data = read(self.cloud_init.as_deref())?.map(|text| user_data::normalize(&text));
+        if let Some(warning) = user_data.as_deref().and_then(user_data::warning) {
+            output::note(format!("warning: {warning}"));
+        }
+        put(&mut settings, "user_data", user_data);
+        put(&mut settings, "meta_data", read(self.meta_data.as_deref())?);
+        put(&mut settings, "network_config", read(self.network_config.as_deref())?);
+        put(&mut settings, "hostname", self.hostname.as_deref());
+        put(&mut settings, "password", self.password()?);
+        Ok(Some(settings).filter(|settings| *settings != json!({})))
+    }
+
+    fn password(&self) -> Result<Option<String>> {
+        if self.password_stdin {
+            input::claim_stdin()?;
+            return prompt::secret_from_stdin("password").map(Some);
+        }
+        Ok(self.password.clone())
+    }
+}
+
+fn read(path: Option<&Path>) -> Result<Option<String>> {
+    path.map(input::read_text).transpose()
+}

@@ -1,0 +1,62 @@
+//! Reads the settings that are more than a plain TOML value: log filters and durations.
+
+use anyhow::{Result, bail};
+use novacron_model::Seconds;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+
+const DAY_SECONDS: u64 = 24 * 60 * 60;
+
+/// Rewrites a log filter with the level names that `tracing` knows. `tracing` takes any other word
+/// for a module name, and then logs nothing else.
+pub fn log_filter(filter: &str) -> Result<String> {
+    let directives = filter.split(',').map(str::trim).filter(|directive| !directive.is_empty());
+    let mut rewritten = Vec::new();
+    for directive in directives {
+        let (target, word) = directive.split_at(directive.rfind('=').map_or(0, |at| at + 1));
+        match level(word.trim()) {
+            Some(level) => rewritten.push(format!("{target}{level}")),
+            None if filter.contains([',', '=', ':', '[', '_']) || is_target(word) => {
+                rewritten.push(directive.to_owned());
+            }
+            None => bail!("[log] level \"{word}\" is not error, warn, info, debug, trace or off"),
+        }
+    }
+    if rewritten.is_empty() {
+        bail!("[log] level is empty; write error, warn, info, debug, trace or off");
+    }
+    Ok(rewritten.join(","))
+}
+
+fn level(word: &str) -> Option<&'static str> {
+    Some(match word.to_ascii_lowercase().as_str() {
+        "off" | "none" => "off",
+        "error" | "err" | "critical" | "crit" | "fatal" => "error",
+        "warn" | "warning" | "warnings" => "warn",
+        "info" | "information" | "informational" | "notice" => "info",
+        "debug" | "verbose" => "debug",
+        "trace" => "trace",
+        _ => return None,
+    })
+}
+
+/// Whether a single word is a filter: a crate that logs, or a numeric level.
+fn is_target(word: &str) -> bool {
+    matches!(word, "novacron" | "openraft" | "0" | "1" | "2" | "3" | "4" | "5")
+}
+
+/// Decodes `5` or `"5s"`.
+pub fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    Seconds::deserialize(from).map(|seconds| seconds.0)
+}
+
+/// Decodes a number of days, or a duration such as `"2w"` that is one.
+pub fn days<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    let text = match toml::Value::deserialize(from)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    };
+    let duration = text.parse::<Seconds>().ok().filter(|it| it.0.is_multiple_of(DAY_SECONDS));
+    let days = text.trim().parse::<u64>().ok().or(duration.map(|it| it.0 / DAY_SECONDS));
+    days.ok_or_else(|| D::Error::custom("expected a number of days, such as 30 or \"2w\""))
+}
