@@ -59,8 +59,12 @@ pub async fn begin(
     let provider =
         object::expect::<Provider>(&api.store.snapshot(), None, input.provider.as_str())?;
     let client = client(api, &provider, input.device).await?;
+    let uses_pkce = input.device
+        && matches!(provider.spec.kind, ProviderKind::Oidc)
+        && client.uses_device_pkce();
+    let device_verifier = uses_pkce.then(entropy::random_secret).transpose()?;
     let (flow, url, user_code, interval) = if input.device {
-        let device = client.authorize_device().await?;
+        let device = client.authorize_device(device_verifier.as_deref()).await?;
         let url = device.verification_uri_complete.unwrap_or(device.verification_uri);
         (Flow::Device(device.device_code), url, Some(device.user_code), Some(device.interval))
     } else {
@@ -69,8 +73,8 @@ pub async fn begin(
         (Flow::Browser(browser), url, None, None)
     };
     let expires = entropy::now().plus(LIFETIME);
-    let attempt =
-        Attempt { provider: provider.meta.uid, expires, flow }.seal(&keys::current(api)?)?;
+    let attempt = Attempt { provider: provider.meta.uid, expires, flow, device_verifier }
+        .seal(&keys::current(api)?)?;
     Ok(SignInAttempt { url, attempt, expires, user_code, interval })
 }
 
@@ -98,12 +102,12 @@ async fn identify(
     provider: &Object<Provider>,
     response: &ProviderResponse,
 ) -> Result<Profile> {
-    let flow =
+    let Attempt { flow, device_verifier, .. } =
         Attempt::open(&keys::current(api)?, &response.attempt, provider.meta.uid, entropy::now())?;
     let client = client(api, provider, matches!(flow, Flow::Device(_))).await?;
     let (tokens, nonce) = match &flow {
         Flow::Browser(browser) => (client.redeem(browser, response).await?, Some(&*browser.nonce)),
-        Flow::Device(code) => (client.poll(code).await?, None),
+        Flow::Device(code) => (client.poll(code, device_verifier.as_deref()).await?, None),
     };
     match provider.spec.kind {
         ProviderKind::Oidc => oidc::profile(&client, &provider.spec, &tokens, nonce).await,

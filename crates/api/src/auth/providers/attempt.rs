@@ -14,6 +14,9 @@ pub struct Attempt {
     pub provider: Uuid,
     pub expires: Time,
     pub flow: Flow,
+    /// The PKCE verifier of a device flow, if a challenge was sent.
+    #[serde(default)]
+    pub device_verifier: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -51,12 +54,12 @@ impl Attempt {
     }
 
     /// Decrypts an attempt; rejects one that is forged, expired or for another provider.
-    pub fn open(key: &DataKey, sealed: &str, provider: Uuid, now: Time) -> Result<Flow> {
+    pub fn open(key: &DataKey, sealed: &str, provider: Uuid, now: Time) -> Result<Self> {
         let plain = attempt_key(key).open(&Secret::Sealed { sealed: sealed.to_owned() }).ok();
         match plain.and_then(|plain| serde_json::from_str::<Self>(&plain).ok()) {
             None => Err(refused("this sign-in was not started on this cluster")),
             Some(attempt) if attempt.expires <= now => Err(refused("this sign-in took too long")),
-            Some(attempt) if attempt.provider == provider => Ok(attempt.flow),
+            Some(attempt) if attempt.provider == provider => Ok(attempt),
             Some(_) => Err(refused("this sign-in was started with another provider")),
         }
     }
@@ -76,7 +79,8 @@ mod tests {
     #[test]
     fn attempt_is_bound_to_its_expiry_key_and_provider() {
         let (key, provider) = (DataKey::new([7; 32]), Uuid::max());
-        let attempt = Attempt { provider, expires: Time(10), flow: Flow::Device("x".into()) };
+        let flow = Flow::Device("x".into());
+        let attempt = Attempt { provider, expires: Time(10), flow, device_verifier: None };
         let sealed = attempt.seal(&key).unwrap();
         assert!(Attempt::open(&key, &sealed, provider, Time(9)).is_ok());
         assert!(Attempt::open(&key, &sealed, provider, Time(10)).is_err());

@@ -74,7 +74,7 @@ impl Client {
             ("redirect_uri", &browser.redirect_uri),
             ("state", &browser.state),
             ("nonce", &browser.nonce),
-            ("code_challenge", &URL_SAFE_NO_PAD.encode(Sha256::digest(&browser.verifier))),
+            ("code_challenge", &challenge(&browser.verifier)),
             ("code_challenge_method", "S256"),
         ]);
         Ok(url.into())
@@ -104,18 +104,31 @@ impl Client {
         self.post(&self.server.token_endpoint, &form).await
     }
 
-    pub async fn authorize_device(&self) -> Result<DeviceAuthorization> {
+    /// Whether to use PKCE in the device flow. Keycloak can require it, and other servers ignore
+    /// unknown parameters. Google does not document it for devices and is strict about verifiers.
+    pub fn uses_device_pkce(&self) -> bool {
+        self.server.issuer != GOOGLE
+    }
+
+    pub async fn authorize_device(&self, verifier: Option<&str>) -> Result<DeviceAuthorization> {
         let endpoint = self.server.device_authorization_endpoint.as_ref().ok_or_else(|| {
             Error::conflict("this provider supports only browser sign-in")
                 .hint("sign in to the console and create a token there")
         })?;
-        self.post(endpoint, &[("scope", &self.scope)]).await
+        let challenge = verifier.map(challenge);
+        let mut form = vec![("scope", self.scope.as_str())];
+        if let Some(challenge) = challenge.as_deref() {
+            form.extend([("code_challenge", challenge), ("code_challenge_method", "S256")]);
+        }
+        self.post(endpoint, &form).await
     }
 
     /// Polls once for the user's approval; a conflict error means that it is still pending.
-    pub async fn poll(&self, device_code: &str) -> Result<Tokens> {
+    pub async fn poll(&self, device_code: &str, verifier: Option<&str>) -> Result<Tokens> {
         let grant = ("grant_type", "urn:ietf:params:oauth:grant-type:device_code");
-        self.post(&self.server.token_endpoint, &[grant, ("device_code", device_code)]).await
+        let mut form = vec![grant, ("device_code", device_code)];
+        form.extend(verifier.map(|verifier| ("code_verifier", verifier)));
+        self.post(&self.server.token_endpoint, &form).await
     }
 
     async fn post<T: DeserializeOwned>(&self, url: &str, fields: &[(&str, &str)]) -> Result<T> {
@@ -143,6 +156,11 @@ impl Client {
             Some(error) => Err(failure(error, body["error_description"].as_str())),
         }
     }
+}
+
+/// The `S256` challenge of a PKCE verifier (RFC 7636, section 4.2).
+fn challenge(verifier: &str) -> String {
+    URL_SAFE_NO_PAD.encode(Sha256::digest(verifier))
 }
 
 /// RFC 6749, section 2.3.1.
