@@ -48,7 +48,9 @@ impl Database {
         if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
             let error =
                 Error::invalid("history.url", "that is not the URL of a PostgreSQL database");
-            return Err(error.hint("write postgres://USER:PASSWORD@HOST/DATABASE"));
+            return Err(
+                error.hint("write postgres://USER:PASSWORD@HOST/DATABASE?sslmode=verify-full")
+            );
         }
         Self::open(url, Engine::Postgres, Self::redact_url(url)).await
     }

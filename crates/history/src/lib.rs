@@ -23,6 +23,7 @@ mod entries;
 mod migrations;
 mod mirror;
 mod sync;
+mod tls;
 mod verify;
 
 pub use backfill::backfill;
@@ -31,3 +32,4 @@ pub use database::Database;
 pub use migrations::{Schema, Step};
 pub use mirror::{MirrorStatus, mirror};
 pub use sync::{HistorySync, oldest};
+pub use tls::tls_warning;

@@ -112,6 +112,9 @@ async fn open(
         databases.push((file.display().to_string(), Database::file(&file).await?));
     }
     if let Some(url) = selection.url.as_ref().or(config.history.url.as_ref()) {
+        if let Some(warning) = novacron_history::tls_warning(url) {
+            eprintln!("warning: {warning}");
+        }
         databases.push(("PostgreSQL".to_owned(), Database::url(url).await?));
     }
     Ok(databases)

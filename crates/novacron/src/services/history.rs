@@ -33,6 +33,9 @@ pub fn sync_service(node: &Node) -> Option<Arc<dyn NodeService>> {
 pub fn mirror_service(node: &Node) -> Option<Arc<dyn NodeService>> {
     let Role::Replica { member, store } = &node.role else { return None };
     let url = node.config.history.url.clone()?;
+    if let Some(warning) = novacron_history::tls_warning(&url) {
+        warn!("{warning}");
+    }
     let state = (node.history.clone()?, store.clone(), url, member.name.to_string());
     Some(from_fn("history-mirror", OnFailure::Restart, state, |state, stop| async move {
         let (sync, store, url, local_node) = state;
