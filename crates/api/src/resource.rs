@@ -123,7 +123,13 @@ pub trait Operations: Send + Sync {
         if_match: &IfMatch,
     ) -> ApiResult<Deleted>;
 
-    fn preview_delete(&self, api: &Api, target: Target<'_>) -> ApiResult<DeletePreview>;
+    fn preview_delete(
+        &self,
+        api: &Api,
+        caller: &Caller,
+        target: Target<'_>,
+        options: DeleteOptions,
+    ) -> ApiResult<DeletePreview>;
 }
 
 /// The uid of a project by its name.

@@ -82,9 +82,10 @@ impl Row {
         api: &Api,
         caller: &Caller,
         target: Target<'_>,
+        options: DeleteOptions,
     ) -> problem::ApiResult<DeletePreview> {
         visibility::authorize_object(api, caller, self, "delete", target)?;
-        self.ops.preview_delete(api, target)
+        self.ops.preview_delete(api, caller, target, options)
     }
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::compute::vm::{DiskBus, MigrationMode, Protocol, Run};
+use crate::error::Error;
 use crate::identity::token::TokenSpec;
 use crate::meta::{Kind, Meta, ObjectRef};
 use crate::name::Name;
@@ -135,6 +136,9 @@ pub struct BalanceRequest {
 pub struct DeletePreview {
     pub goes: Vec<ObjectRef>,
     pub stays: Vec<ObjectRef>,
+    /// Why the deletion would be refused now, with the options of the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<Error>,
 }
 
 /// Body of `exec`.

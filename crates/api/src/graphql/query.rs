@@ -59,7 +59,8 @@ fn delete_preview(row: Row) -> Field {
             let project = project_of(&ctx, &row)?;
             let name = text(&ctx, "name")?.unwrap_or_default();
             let target = Target { project: project.as_deref(), name: &name };
-            let preview = row.preview_delete(api, caller, target).map_err(failed)?;
+            let options = novacron_control::DeleteOptions::default();
+            let preview = row.preview_delete(api, caller, target, options).map_err(failed)?;
             Ok(Some(FieldValue::owned_any(serde_json::to_value(preview)?)))
         })
     });

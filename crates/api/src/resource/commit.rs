@@ -42,7 +42,7 @@ pub async fn admitted<T: Send>(
 }
 
 /// Decides without committing.
-fn run_admission<T>(
+pub(super) fn run_admission<T>(
     api: &Api,
     caller: &Caller,
     audited: AuditedAction<'_>,

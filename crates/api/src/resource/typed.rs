@@ -119,12 +119,25 @@ impl<K: Resource> Operations for Typed<K> {
         Ok(task.map_or(Deleted::Gone, Deleted::Task))
     }
 
-    fn preview_delete(&self, api: &Api, target: Target<'_>) -> ApiResult<DeletePreview> {
+    fn preview_delete(
+        &self,
+        api: &Api,
+        caller: &Caller,
+        target: Target<'_>,
+        options: DeleteOptions,
+    ) -> ApiResult<DeletePreview> {
         self.check_name(target.name)?;
         let state = api.store.snapshot();
         let scope = super::scope_uid(&state, target.project)?;
         let object = object::expect::<K>(&state, scope, target.name)?;
-        Ok(K::preview_delete(&state, &object))
+        let audited = AuditedAction::on::<K>("delete", target.name);
+        let admission =
+            commit::run_admission(api, caller, audited, target.project, &mut |request| {
+                let old = expect::<K>(request, target.name)?;
+                Ok((K::delete(request, &old, options)?, ()))
+            });
+        let refusal = admission.err().map(|refused| refused.error);
+        Ok(DeletePreview { refusal, ..K::preview_delete(&state, &object) })
     }
 }
 

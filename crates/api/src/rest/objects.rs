@@ -103,7 +103,7 @@ pub async fn delete(row: Row, call: RequestContext) -> ApiResult<Response> {
         DeleteOptions { force: params.flag("force")?, unprotect: params.flag("unprotect")? };
     let if_match = call.if_match();
     if params.flag("dry_run")? {
-        let preview = row.preview_delete(&call.api, &call.caller, call.target())?;
+        let preview = row.preview_delete(&call.api, &call.caller, call.target(), options)?;
         return Ok(Json(preview).into_response());
     }
     let (api, caller) = (&call.api, &call.caller);

@@ -170,6 +170,7 @@ async fn members_are_promoted_demoted_and_removed() {
     assert_eq!(server.delete("/v1/nodes/b").await.status.as_u16(), 405);
     let preview = server.delete("/v1/members/b?dry_run=true").await.expect(StatusCode::OK);
     assert_eq!(preview["goes"][0]["kind"], "node");
+    assert!(preview["refusal"].is_null(), "{preview}");
     assert_eq!(server.delete("/v1/members/b").await.status, StatusCode::NO_CONTENT);
     server.get("/v1/members/b").await.problem(404, "");
     server.get("/v1/nodes/b").await.problem(404, "");

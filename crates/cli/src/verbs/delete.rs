@@ -48,7 +48,7 @@ pub async fn delete<K: Kind>(
     let mut batch = BatchResult::default();
     let mut names = Vec::new();
     for name in &args.selector.names(session, noun).await? {
-        if let Some(preview) = batch.take(preview(session, noun, name).await)? {
+        if let Some(preview) = batch.take(preview(session, noun, name, args).await)? {
             output::note(describe(noun, name, &preview));
             names.push(name.clone());
         }
@@ -59,7 +59,7 @@ pub async fn delete<K: Kind>(
     prompt::confirm("Delete?", args.yes)?;
     let mut started = Vec::new();
     for name in names {
-        let call = ApiRequest::delete(path(session, noun, &name, args));
+        let call = ApiRequest::delete(path(session, noun, &name, args, false));
         if let Some(response) = batch.take(session.client.call(call).await)? {
             started.push((name, response));
         }
@@ -71,13 +71,19 @@ pub async fn delete<K: Kind>(
     batch.end()
 }
 
+/// Fails if the server would refuse the deletion, so that the user is not asked in vain.
 async fn preview<K: Kind>(
     session: &Session,
     noun: &ResourceKind<K>,
     name: &str,
+    args: &DeleteArgs,
 ) -> Result<DeletePreview> {
-    let call = ApiRequest::delete(noun.path(&session.project, name) + "?dry_run=true");
-    decode(&session.client.call(call).await?.value)
+    let call = ApiRequest::delete(path(session, noun, name, args, true));
+    let preview: DeletePreview = decode(&session.client.call(call).await?.value)?;
+    match preview.refusal {
+        Some(refusal) => Err(refusal.into()),
+        None => Ok(preview),
+    }
 }
 
 fn path<K: Kind>(
@@ -85,8 +91,9 @@ fn path<K: Kind>(
     noun: &ResourceKind<K>,
     name: &str,
     args: &DeleteArgs,
+    dry_run: bool,
 ) -> String {
-    let pairs = [("force", args.force), ("unprotect", args.unprotect)];
+    let pairs = [("dry_run", dry_run), ("force", args.force), ("unprotect", args.unprotect)];
     let pairs = pairs.into_iter().filter(|(_, on)| *on).map(|(name, _)| (name, "true"));
     noun.path(&session.project, name) + &crate::client::path::query(pairs)
 }
@@ -129,6 +136,7 @@ mod tests {
         let preview = DeletePreview {
             goes: vec![object("vm", "web"), object("volume", "web-root")],
             stays: vec![object("volume", "data")],
+            refusal: None,
         };
         assert_eq!(
             describe(&noun, "web", &preview),

@@ -34,7 +34,9 @@ async fn delete_previews_and_waits_for_its_task() {
     });
     let result = run(&server, "delete web --yes --force --unprotect").await;
     assert_eq!((result.code, result.out.as_str()), (0, "VM \"web\" deleted\n"), "{result:?}");
-    server.shared.only("DELETE /v1/projects/default/vms/web?dry_run=true");
+    server
+        .shared
+        .only("DELETE /v1/projects/default/vms/web?dry_run=true&force=true&unprotect=true");
     server.shared.only("DELETE /v1/projects/default/vms/web?force=true&unprotect=true");
 }
 

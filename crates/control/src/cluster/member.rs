@@ -220,6 +220,7 @@ impl Resource for Member {
         DeletePreview {
             goes: node.iter().map(Object::reference).collect(),
             stays: remove::vms_on(state, object.name()).iter().map(Object::reference).collect(),
+            refusal: None,
         }
     }
 }

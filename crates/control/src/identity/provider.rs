@@ -78,7 +78,7 @@ impl Resource for Provider {
 
     fn preview_delete(state: &Snapshot, provider: &Object<Self>) -> DeletePreview {
         let deleted = users(state, provider).iter().map(Object::reference).collect();
-        DeletePreview { goes: deleted, stays: Vec::new() }
+        DeletePreview { goes: deleted, ..DeletePreview::default() }
     }
 
     fn complete(state: &Snapshot, provider: &mut Object<Self>) {

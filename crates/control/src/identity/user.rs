@@ -100,7 +100,7 @@ impl Resource for User {
 
     fn preview_delete(state: &Snapshot, user: &Object<Self>) -> DeletePreview {
         let goes = tokens(state, user).iter().map(Object::reference).collect();
-        DeletePreview { goes, stays: Vec::new() }
+        DeletePreview { goes, ..DeletePreview::default() }
     }
 }
 

@@ -96,7 +96,10 @@ impl Resource for Project {
 
     fn preview_delete(state: &Snapshot, project: &Object<Self>) -> DeletePreview {
         let networks = object::list::<Network>(state, Some(project.meta.uid));
-        DeletePreview { goes: networks.iter().map(Object::reference).collect(), stays: Vec::new() }
+        DeletePreview {
+            goes: networks.iter().map(Object::reference).collect(),
+            ..DeletePreview::default()
+        }
     }
 }
 
