@@ -21,6 +21,7 @@ use crate::plan::Plan;
 
 mod cancel;
 mod cleanup;
+pub(crate) mod deletion;
 pub(crate) mod goal;
 mod prune;
 
@@ -172,7 +173,12 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
         return balance::plan(state, task_key, &task, now);
     }
     let project = ProjectRef::of(state, &task)?;
-    let outcome = match goal::evaluate(state, &project, &task, now)? {
+    let mut verdict = goal::evaluate(state, &project, &task, now)?;
+    if verdict == Verdict::Wait && task.spec.action == Action::Delete {
+        let blocked = deletion::blocked_by_node(state, &project, &task.spec.target)?;
+        verdict = blocked.map_or(Verdict::Wait, Verdict::Failed);
+    }
+    let outcome = match verdict {
         Verdict::Wait => return Ok(Plan::default()),
         Verdict::Done => Outcome { state: TaskState::Succeeded, finished: now, error: None },
         Verdict::Failed(error) => {

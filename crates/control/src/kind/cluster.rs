@@ -81,7 +81,9 @@ fn plan_node(state: &Snapshot, key: &str, now: Time, node_cache: &mut NodeCache)
 fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = maintenance::affected_keys(state);
     // Also for a removed node: its objects no longer need to wait for its cleanup.
-    related.extend(state.indexed(index::NODE, key.rsplit('/').next().unwrap_or_default(), ""));
+    let name = key.rsplit('/').next().unwrap_or_default();
+    related.extend(state.indexed(index::NODE, name, ""));
+    related.extend(crate::task::deletion::tasks_waiting_for(state, name));
     if state.get(key).is_some() {
         related.extend(state.indexed(index::PENDING, OPEN, ""));
         related.extend(storage_placement::object_keys_without::<Volume>(state, LOCATION));

@@ -1,0 +1,85 @@
+//! Fails a deletion task that waits for a node that is down. The object stays marked, so the
+//! deletion still completes when the node returns or is removed.
+
+use novacron_model::cluster::node::NodeState;
+use novacron_model::{Error, Image, KindId, Name, Node, ObjectRef, Result, Vm, Volume, key};
+use novacron_store::{Key, Snapshot, object};
+
+use crate::admission::ProjectRef;
+use crate::events::display_ref;
+use crate::index;
+use crate::storage::{snapshot, storage_placement};
+
+/// The error, if only nodes that are down can complete the deletion of `target`.
+pub(super) fn blocked_by_node(
+    state: &Snapshot,
+    project: &ProjectRef,
+    target: &ObjectRef,
+) -> Result<Option<Error>> {
+    let Some(kind) = KindId::from_name(&target.kind) else { return Ok(None) };
+    let object_key =
+        key::prefix_of(kind.name(), kind.info().scope, Some(project.uid)) + &target.name;
+    let mut nodes = nodes_to_clean(state, kind, &object_key)?;
+    nodes.retain(|node| node_state(state, node).is_some());
+    // The deletion of a VM does not wait for a fenced node.
+    let is_down = |node: &Name| match node_state(state, node) {
+        Some(NodeState::Lost) => true,
+        Some(NodeState::Fenced) => kind != KindId::Vm,
+        _ => false,
+    };
+    let Some(node) = nodes.first().filter(|_| nodes.iter().all(is_down)) else { return Ok(None) };
+    let message = format!(
+        "{} is marked for deletion, but node \"{node}\" holds its data and is down",
+        display_ref(target)
+    );
+    Ok(Some(Error::unavailable(message).hint(format!(
+        "the deletion completes when the node returns; if it will not return, run `novacron \
+         cluster remove {node} --force`"
+    ))))
+}
+
+/// The tasks to evaluate again after a node has changed: all open ones, if it is down.
+pub(crate) fn tasks_waiting_for(state: &Snapshot, node: &str) -> Vec<Key> {
+    let found = object::get::<Node>(state, None, node).ok().flatten();
+    if found.is_some_and(|node| matches!(node.status.state, NodeState::Lost | NodeState::Fenced)) {
+        return state.indexed(index::TASK, index::OPEN, "");
+    }
+    Vec::new()
+}
+
+fn node_state(state: &Snapshot, node: &Name) -> Option<NodeState> {
+    Some(object::get::<Node>(state, None, node.as_str()).ok()??.status.state)
+}
+
+/// The nodes that have yet to delete their files of an object. Any node can delete a file in a
+/// shared pool.
+fn nodes_to_clean(state: &Snapshot, kind: KindId, object_key: &str) -> Result<Vec<Name>> {
+    let is_local = |pool: &Name| storage_placement::shared(state, pool).map(|pool| pool.is_none());
+    let node_of_vm = |vm_key: &str| -> Result<Option<Name>> {
+        Ok(object::by_key::<Vm>(state, vm_key)?.and_then(|vm| vm.status.placement?.node))
+    };
+    let mut nodes = Vec::new();
+    let owner = match kind {
+        KindId::Vm => node_of_vm(object_key)?,
+        KindId::Snapshot => match snapshot::vm_of(object_key) {
+            Some(vm_key) => node_of_vm(vm_key.as_str())?,
+            None => None,
+        },
+        KindId::Volume => match object::by_key::<Volume>(state, object_key)? {
+            Some(volume) if is_local(&volume.spec.pool)? => {
+                volume.status.location.map(|location| location.node)
+            }
+            _ => None,
+        },
+        KindId::Image => match object::by_key::<Image>(state, object_key)? {
+            Some(image) if is_local(&image.spec.pool)? => {
+                nodes.extend(image.status.copies.into_iter().map(|copy| copy.node));
+                image.status.location.map(|location| location.node)
+            }
+            _ => None,
+        },
+        _ => None,
+    };
+    nodes.extend(owner.filter(|node| !storage_placement::is_cleaned(state, object_key, node)));
+    Ok(nodes)
+}
