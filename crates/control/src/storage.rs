@@ -6,5 +6,6 @@ pub mod pending_image;
 pub mod pool;
 pub mod snapshot;
 pub(crate) mod storage_placement;
+pub(crate) mod unused_volume;
 pub mod volume;
 pub(crate) mod volume_copy;

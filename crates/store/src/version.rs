@@ -13,6 +13,10 @@ pub const SSO_AND_KEY_ROTATION: u32 = 3;
 pub const WORKER_PROMOTION: u32 = 3;
 /// Added join tokens with several uses.
 pub const REUSABLE_JOIN_TOKENS: u32 = 4;
+/// Added the marker of volumes that were never attached, which may change their node.
+pub const MOVABLE_VOLUMES: u32 = 4;
+/// Added the renaming of objects.
+pub const RENAME: u32 = 4;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

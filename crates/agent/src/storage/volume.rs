@@ -7,7 +7,7 @@ use novacron_driver::Handle;
 use novacron_model::monitoring::event::Level;
 use novacron_model::storage::volume::{DiskFormat, VolumeData, VolumeSpec};
 use novacron_model::task::step;
-use novacron_model::{Bytes, Code, Error, Image, Object, Pool, Result, Volume};
+use novacron_model::{Bytes, Code, Error, Image, Object, Pool, Result, Volume, key};
 use novacron_storage::BackingImage;
 use novacron_store::{Key, Snapshot, object};
 use tokio::time::sleep;
@@ -141,6 +141,9 @@ async fn create_volume(
         return Ok(next);
     }
     let mut txn = report::section(state, slot.object_key(), SECTION, &data)?;
+    // The volume may have been assigned to another node, which has no file yet.
+    let location = key::section(slot.object_key().as_str(), "location");
+    txn.preconditions.push(report::unchanged(state, &location));
     if let Some(error) = &data.error {
         let text = format!("volume \"{}\" could not be created: {error}", volume.name());
         report::add_event(&mut txn, node, volume, Level::Error, "volume.failed", text)?;

@@ -6,7 +6,7 @@ use novacron_model::storage::volume::{
     Attachment, IoLimits, Location, VolumeSpec, VolumeState, VolumeStatus,
 };
 use novacron_model::task::Action;
-use novacron_model::{Bytes, Error, Image, Name, Object, Result, Vm, Volume, key};
+use novacron_model::{Bytes, Error, Image, Name, Object, Pool, Result, Vm, Volume, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
@@ -17,7 +17,7 @@ use crate::compute::migration;
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::storage::pending_image::{self, SourceState, is_awaited};
-use crate::storage::{catalogue, storage_placement, volume_copy};
+use crate::storage::{catalogue, storage_placement, unused_volume, volume_copy};
 use crate::{reference, task};
 
 /// Status section that says which VM holds a volume.
@@ -38,6 +38,7 @@ impl Resource for Volume {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let volume = Object::<Self> { meta, spec, status: VolumeStatus::default() };
         request.put_new(&mut txn, &volume, rows)?;
+        unused_volume::mark(&mut txn, request.state, project.uid, &volume)?;
         if let Some(copying) = &copying {
             volume_copy::begin(&mut txn, request.state, &project, &volume, copying)?;
         }
@@ -289,8 +290,50 @@ pub(crate) fn attach(
 ) -> Result<()> {
     let section = key::section(volume_key, ATTACHMENT);
     txn.preconditions.push(Precondition::Absent(Key::new(section)));
+    let marker = key::section(volume_key, unused_volume::UNUSED);
+    if crate::compute::vm::node(vm).is_some() && state.get(&marker).is_some() {
+        txn.deletes.push(Key::from(marker));
+    }
     let attachment = Attachment { vm: Name::new(vm.name())?, vm_uid: vm.meta.uid, leaving: false };
     object::put_section(txn, state, volume_key, ATTACHMENT, &attachment, Vec::new())
+}
+
+/// Checks that a volume can be used on the node of a VM, and reassigns one in a shared pool.
+pub(crate) fn assign_to_vm_node(
+    txn: &mut Txn,
+    state: &Snapshot,
+    volume_key: &str,
+    volume: &Object<Volume>,
+    vm: &str,
+    node: &Name,
+) -> Result<()> {
+    let location = volume.status.location.as_ref();
+    let Some(Location { node: current }) = location.filter(|location| location.node != *node)
+    else {
+        return Ok(());
+    };
+    let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
+    let has_access = match pool.status.on(node.as_str()) {
+        Some(usage) => usage.error.is_none(),
+        None => !pool.spec.shared,
+    };
+    let migrate = format!("migrate the VM with `novacron migrate {vm} --to {current}`");
+    let hint = if !has_access {
+        format!("node \"{node}\" cannot use pool \"{}\"; {migrate}", pool.name())
+    } else if pool.spec.shared && volume.status.state == VolumeState::Ready {
+        return storage_placement::relocate(txn, state, volume_key, node);
+    } else if pool.spec.shared {
+        "wait until the volume is ready".to_owned()
+    } else if unused_volume::is_movable(state, volume_key, volume) {
+        return Ok(());
+    } else {
+        format!("the volume may contain data and is in a local pool; {migrate}")
+    };
+    let name = volume.name();
+    let message = format!(
+        "volume \"{name}\" is on node \"{current}\", but VM \"{vm}\" is on node \"{node}\""
+    );
+    Err(Error::conflict(message).at("volume").hint(hint))
 }
 
 /// Assigns a new volume to a node; removes a deleted volume once its file is gone.

@@ -14,7 +14,7 @@ use crate::compute::group::{self, GroupMembers};
 use crate::compute::migration;
 use crate::events::display_ref;
 use crate::index;
-use crate::storage::{storage_placement, volume_copy};
+use crate::storage::{storage_placement, unused_volume, volume_copy};
 
 #[derive(Debug, Default)]
 pub(crate) struct PlacementConstraints {
@@ -174,6 +174,8 @@ fn constrain_by_volume(
         if let Some(pool) = shared {
             constraints.shared_volumes.push(volume_key);
             constraints.pools.push(pool);
+        } else if unused_volume::is_movable(state, &volume_key, &volume) {
+            images.extend(volume.spec.image);
         } else {
             let (display_name, node) = (display_ref(&volume.reference()), location.node.clone());
             constraints.local.push(LocalVolume { volume, display_name, node, into: None });

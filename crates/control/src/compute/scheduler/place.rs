@@ -13,7 +13,7 @@ use crate::compute::vm::PLACEMENT;
 use crate::compute::{capacity, group};
 use crate::events::{self, EventDraft, SCHEDULER, display_ref};
 use crate::index::{self, OPEN, Row, row};
-use crate::storage::storage_placement;
+use crate::storage::{storage_placement, unused_volume};
 
 /// Maximum number of nodes listed in the reason.
 const REASONS_SHOWN: usize = 8;
@@ -63,6 +63,7 @@ pub(crate) fn place(
     for volume_key in &constraints.shared_volumes {
         storage_placement::relocate(&mut txn, state, volume_key, &name)?;
     }
+    unused_volume::bind_to_node(&mut txn, state, project.uid, vm, &name)?;
     for local in &constraints.local {
         relocate_local_volume(&mut txn, state, project, local, &name)?;
     }

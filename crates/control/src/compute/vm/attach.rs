@@ -24,7 +24,7 @@ use crate::events::{self, CONTROL, EventDraft, display_ref};
 use crate::index::{self, row};
 use crate::storage::storage_placement::LOCATION;
 use crate::storage::volume::{self, ATTACHMENT};
-use crate::storage::volume_copy;
+use crate::storage::{unused_volume, volume_copy};
 use crate::task::{self, Watched};
 
 /// Status section that the VM's node writes.
@@ -44,7 +44,6 @@ pub fn attach(
     let mut txn = Txn::new();
     let volume =
         disks::resolve_free_volume(request.state, &mut txn, &project, &body.volume, "volume")?;
-    check_same_node(vm, &volume)?;
     // The guest would write to the volume while a copy is reading it.
     volume_copy::require_no_copies(request.state, &mut txn, &volume)?;
     let mut new = vm.clone();
@@ -62,6 +61,10 @@ pub fn attach(
     let new = put_spec(&mut txn, request.state, vm, new, None)?;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     volume::attach(&mut txn, request.state, &volume_key, vm)?;
+    if let Some(node) = node(vm) {
+        volume::assign_to_vm_node(&mut txn, request.state, &volume_key, &volume, vm.name(), node)?;
+        unused_volume::bind_to_node(&mut txn, request.state, project.uid, &new, node)?;
+    }
     // Neither may be placed concurrently, or they could end up on different nodes.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     for section in [key::section(&volume_key, LOCATION), key::section(&vm_key, PLACEMENT)] {
@@ -291,21 +294,4 @@ fn check_not_in_snapshot(
         vm.name()
     );
     Err(Error::conflict(message).at("volume").hint("delete the snapshot first"))
-}
-
-/// Requires that the VM and the volume are not on different nodes.
-fn check_same_node(vm: &Object<Vm>, volume: &Object<Volume>) -> Result<()> {
-    let (Some(vm_node), Some(location)) = (node(vm), &volume.status.location) else {
-        return Ok(());
-    };
-    if *vm_node == location.node {
-        return Ok(());
-    }
-    let message = format!(
-        "volume \"{}\" is on node \"{}\", but VM \"{}\" is on node \"{vm_node}\"",
-        volume.name(),
-        location.node,
-        vm.name()
-    );
-    Err(Error::conflict(message).at("volume"))
 }
