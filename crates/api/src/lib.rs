@@ -48,6 +48,7 @@ pub use nodes::{Nodes, Upstream, get_from_node};
 pub use openapi::openapi;
 pub use rate_limit::RateLimits;
 pub use server::names::is_public_url;
+pub use server::standby::StandbyServer;
 pub use server::{MemberApi, ServerHandle, serve};
 
 /// The cookie with a browser's access token, valid for 15 minutes.

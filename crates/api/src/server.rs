@@ -3,6 +3,7 @@
 mod connection;
 pub mod fd_passing;
 pub mod names;
+pub mod standby;
 pub mod tls;
 mod unix;
 

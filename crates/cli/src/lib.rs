@@ -51,6 +51,7 @@ pub use keywords::parse_arguments;
 pub use output::value as print;
 pub use prompt::confirm;
 pub use reference::reference;
+pub use transport::STOP_REASON_FILE;
 pub use transport::tls::fingerprint;
 
 use failure::Result;

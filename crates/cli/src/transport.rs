@@ -19,6 +19,9 @@ pub mod fd_passing;
 pub mod socket;
 pub mod tls;
 
+/// The file in the data directory that says why the daemon stopped by itself.
+pub const STOP_REASON_FILE: &str = "stop-reason";
+
 /// A connection to the API.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -93,6 +96,11 @@ fn no_daemon(path: &std::path::Path, error: &std::io::Error) -> Failure {
     if error.kind() == std::io::ErrorKind::PermissionDenied {
         return Failure::new(DENIED, format!("permission denied for {}", path.display()))
             .hint("run the command as the user who started the daemon, or as root");
+    }
+    let reason = std::fs::read_to_string(path.with_file_name(STOP_REASON_FILE)).unwrap_or_default();
+    if !reason.is_empty() {
+        let reason = crate::table::one_line(&reason);
+        return Failure::unreachable(format!("the daemon at {directory} has stopped: {reason}"));
     }
     Failure::unreachable(format!("no NovaCron at {directory}")).hint(format!(
         "start one with `novacron server --data-dir {directory}`, or name another with --data-dir \

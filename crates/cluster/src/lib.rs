@@ -7,7 +7,8 @@
 //!  both:    peers ─▶ outgoing connections      port, peer_services, route ◀── incoming requests
 //!           service ─▶ starts, restarts and stops the node's background services
 //!  Member:  rpc, worker_rpc ◀── requests from members, joining nodes and workers
-//!           removal ─▶ shuts down once the member is removed
+//!           removal ─▶ detects that the member was removed
+//!           check_in ─▶ announces its address, and finds out why it has no leader
 //!           leases ─▶ node liveness, and the right to run HA guests
 //!           keys ─▶ distributes the cluster's keys
 //!           status ─▶ cluster status for the API
@@ -18,6 +19,7 @@
 //! `--cluster-listen`, or when the cluster has other members.
 
 mod address;
+mod check_in;
 pub mod clock;
 mod error;
 pub mod files;
@@ -50,13 +52,14 @@ use novacron_agent::cluster::lease::LeaseClient;
 use novacron_agent::{PeerClient, Secrets};
 use novacron_model::Name;
 
+pub use check_in::Isolation;
 pub use joining::{finish_join, join};
 pub use member::Member;
 pub use membership::Membership;
 pub use peer_services::{PeerCaller, PeerServices};
 pub use peers::{NodeRouter, PeerDirectory};
 pub use registration::register_node;
-pub use removal::stop_when_removed;
+pub use removal::wait_for_removal;
 pub use status::ReplicaClusterApi;
 pub use uplink::Uplink;
 pub use worker::{Worker, WorkerClusterApi, join_as_worker};

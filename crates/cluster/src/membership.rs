@@ -1,5 +1,5 @@
-//! This node's member name and number. The founder of a cluster is number 1 and needs no file; a
-//! node that joined stores them in `member.json`.
+//! This node's member name and number. The founder of a cluster is number 1 and stores its name
+//! in `name.json`; a node that joined stores both in `member.json`.
 
 use std::fs;
 use std::io::Write;
@@ -40,7 +40,11 @@ impl Membership {
             }
             Some(stored) => Ok(stored),
             None => {
-                let name = configured.map_or_else(identity::node_name, Ok)?;
+                let known = match configured {
+                    None => read(&name_file(data))?,
+                    configured => configured,
+                };
+                let name = known.map_or_else(identity::node_name, Ok)?;
                 Ok(Self { name, number: 1, worker: false })
             }
         }
@@ -48,6 +52,14 @@ impl Membership {
 
     pub fn read(data: &Path) -> Result<Option<Self>> {
         read(&cluster_dir(data).join("member.json"))
+    }
+
+    /// Stores the founder's name, so that it no longer depends on the host name.
+    pub fn save_founder_name(data: &Path, name: &Name) -> Result<()> {
+        if read::<Name>(&name_file(data))?.as_ref() == Some(name) {
+            return Ok(());
+        }
+        write(&name_file(data), name)
     }
 
     /// Marks the state in a data directory as restored from a backup. The other members listed in
@@ -75,6 +87,10 @@ impl Membership {
 /// The directory that holds this node's membership files and key.
 pub fn cluster_dir(data: &Path) -> PathBuf {
     data.join("cluster")
+}
+
+fn name_file(data: &Path) -> PathBuf {
+    cluster_dir(data).join("name.json")
 }
 
 fn restore_marker(data: &Path) -> PathBuf {

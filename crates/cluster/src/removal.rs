@@ -1,40 +1,32 @@
-//! Shuts down a member that has been removed from its cluster.
+//! Detects that this member has been removed from its cluster.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_model::Member;
 use novacron_raft::RaftStore;
 use novacron_store::{Store, object};
-use tokio_util::sync::CancellationToken;
-use tracing::error;
 
 /// Interval for checking whether this member is still a voter.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a removed member waits to be taken out of the Raft voters.
 const VOTE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Cancels `shutdown` once this node has been removed and is no longer a voter. The wait lets a
-/// removed leader hand over leadership first.
-pub async fn stop_when_removed(store: Arc<RaftStore>, name: String, shutdown: CancellationToken) {
-    let mut watch = watch_members(&store);
+/// Returns `true` once this node has been removed and is no longer a voter, or `false` if the store
+/// closes. The wait lets a removed leader hand over leadership first.
+pub async fn wait_for_removal(store: &RaftStore, name: &str) -> bool {
+    let mut watch = watch_members(store);
     loop {
-        let removed = object::get::<Member>(&store.snapshot(), None, &name)
+        let removed = object::get::<Member>(&store.snapshot(), None, name)
             .is_ok_and(|member| member.is_none());
         if removed {
-            let demoted = tokio::time::timeout(VOTE_TIMEOUT, wait_until_not_voter(&store));
             // The other members may be unreachable, so the wait has a timeout.
-            let _ = shutdown.run_until_cancelled(demoted).await;
-            error!(
-                "stopping: this node was removed from its cluster; reuse needs a new --data-dir"
-            );
-            shutdown.cancel();
-            return;
+            let _ = tokio::time::timeout(VOTE_TIMEOUT, wait_until_not_voter(store)).await;
+            return true;
         }
-        match shutdown.run_until_cancelled(watch.next()).await {
-            None | Some(None) => return,
-            Some(Some(Ok(_))) => {}
-            Some(Some(Err(_))) => watch = watch_members(&store),
+        match watch.next().await {
+            None => return false,
+            Some(Ok(_)) => {}
+            Some(Err(_)) => watch = watch_members(store),
         }
     }
 }

@@ -15,6 +15,7 @@ use novacron_model::{Error, Result};
 use novacron_raft::transport::{Body, refuse};
 
 use crate::PeerCaller;
+use crate::check_in::CHECK_IN;
 use crate::keys::KEY;
 use crate::leases::LEASE;
 use crate::messages::JOIN;
@@ -70,7 +71,8 @@ impl RouteTable {
             return Err(Error::internal(format!("route name \"{name}\" is not one path segment")));
         }
         let mut routes = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if routes.contains_key(name) || [JOIN, KEY, LEASE].contains(&path(name).as_str()) {
+        if routes.contains_key(name) || [JOIN, KEY, LEASE, CHECK_IN].contains(&path(name).as_str())
+        {
             return Err(Error::internal(format!("route name \"{name}\" is already in use")));
         }
         routes.insert(name, route);

@@ -19,6 +19,7 @@ use novacron_raft::transport::{Body, Caller, Handler, full, refuse};
 use novacron_store::{CommitError, Store};
 use tracing::info;
 
+use crate::check_in::CHECK_IN;
 use crate::keys::{self, KEY};
 use crate::leases::{self, LEASE};
 use crate::messages::{Admission, JOIN, JoinRequest, decode_base64};
@@ -54,6 +55,9 @@ impl Handler for ReplicaRpcHandler {
             }
             match (request.method(), path) {
                 (&Method::POST, LEASE) => self.renew_lease(number, request).await,
+                (&Method::POST, CHECK_IN) => {
+                    self.member.handle_check_in(number, request.into_body()).await
+                }
                 (&Method::POST, KEY) => self.receive_key(number, request).await,
                 (&Method::CONNECT, _) => match self.peer_caller(number) {
                     Ok(peer) => self.member.peer_services.tunnel(peer, request),

@@ -124,6 +124,11 @@ impl Uplink {
         replicas.known = known;
     }
 
+    /// The addresses of the known replicas.
+    pub fn replica_addresses(&self) -> Vec<String> {
+        self.lock().known.iter().map(|peer| peer.address.clone()).collect()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Replicas> {
         self.replicas.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -15,7 +15,7 @@ use novacron_api::{Cluster, Invite};
 use novacron_model::{ClusterView, Error, JoinString, Member as MemberKind, Name, Result, key};
 use novacron_pki::{Identity, MemberKey};
 use novacron_raft::RaftStore;
-use novacron_raft::transport::{Body, Caller, Handler, PeerConnections, refuse};
+use novacron_raft::transport::{Body, Caller, Handler, PeerConnections, full, refuse};
 use novacron_store::{Selection, Snapshot, Store, object};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -24,6 +24,7 @@ use tracing::warn;
 
 use crate::AgentDeps;
 use crate::ClusterConfig;
+use crate::check_in::{CHECK_IN, accept_address};
 use crate::error::Context;
 use crate::member::CERT_RENEWAL_INTERVAL;
 use crate::messages::{
@@ -203,6 +204,11 @@ impl Handler for WorkerRpcHandler {
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response<Body>> {
         async move {
+            // A worker without a replica to follow may have no state in which to find the caller.
+            if let (Caller::Member(number), CHECK_IN) = (caller, request.uri().path()) {
+                accept_address(&self.worker.peers.connections, number, request.into_body()).await;
+                return Response::new(full(Vec::new()));
+            }
             let known = match caller {
                 Caller::Member(number) => {
                     timeout(UNKNOWN_CALLER_TIMEOUT, self.peer_caller(number)).await.ok()

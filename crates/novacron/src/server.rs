@@ -10,14 +10,17 @@
 mod api;
 mod process;
 mod role;
+mod status;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args as ClapArgs;
 use novacron_agent::AgentHandle;
+use novacron_api::StandbyServer;
 use novacron_cli::Globals;
 use novacron_cluster::service::Supervisor;
 use novacron_cluster::{clock, register_node};
@@ -37,6 +40,11 @@ use crate::state::BackupSource;
 use crate::{allocator, history, logging, nodes, notify, state};
 
 pub use role::Role;
+use role::SyncOutcome;
+pub use status::NodeStatus;
+
+/// If the sync with the cluster takes longer than this, the API starts to report why.
+const STANDBY_DELAY: Duration = Duration::from_millis(300);
 
 #[derive(ClapArgs)]
 pub struct Args {
@@ -70,6 +78,7 @@ pub struct Node {
     pub config: Config,
     pub data: DataDir,
     pub role: Role,
+    pub status: Arc<NodeStatus>,
     /// Cancelled when shutdown begins. Cancelling it shuts the daemon down.
     pub shutdown: CancellationToken,
     /// Empty before [`Stage::AgentsStarted`], and on a witness.
@@ -86,16 +95,24 @@ pub struct Node {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Exit {
     Shutdown,
-    /// The worker was promoted and must restart as a replica.
-    Promoted,
+    /// The daemon must restart in the role or with the name now stored in its data directory.
+    Restart,
 }
 
 pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
     let mut node = Box::pin(Node::open(args, globals)).await?;
+    let result = Box::pin(run_node(&mut node, args)).await;
+    if let Err(error) = &result {
+        node.status.save_stop_reason(&format!("{error:#}"));
+    }
+    result
+}
+
+async fn run_node(node: &mut Node, args: &Args) -> Result<()> {
     let mut supervisor = Supervisor::new(node.shutdown.clone());
     let served = Box::pin(node.serve(args, &mut supervisor)).await;
     node.stop_agents().await;
-    if !matches!(served, Ok(Exit::Promoted)) {
+    if !matches!(served, Ok(Exit::Restart)) {
         node.shutdown.cancel();
     }
     let stopped = supervisor.stop().await;
@@ -103,7 +120,7 @@ pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
     node.role.close().await?;
     stopped?;
     // A signal that arrives while a promoted worker stops takes precedence over the restart.
-    if served? == Exit::Promoted && !node.shutdown.is_cancelled() {
+    if served? == Exit::Restart && !node.shutdown.is_cancelled() {
         return Err(process::reexec());
     }
     Ok(())
@@ -120,12 +137,14 @@ impl Node {
         tokio::spawn(allocator::trim_periodically());
         let shutdown = process::shutdown_on_signal()?;
         let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;
+        let status = NodeStatus::new(data.path());
         state::restore::finish(data.path())?;
         let role = Role::open(args, &config, &data).await?;
         Ok(Self {
             config,
             data,
             role,
+            status,
             shutdown,
             agents: Vec::new(),
             history: None,
@@ -140,21 +159,28 @@ impl Node {
     async fn serve(&mut self, args: &Args, supervisor: &mut Supervisor) -> Result<Exit> {
         services::start(Stage::StoreOpen, self, supervisor)?;
         self.open_replica_files().await?;
-        let sync = self.role.sync(self.data.path(), args.cluster_listen.is_some());
+        let mut standby = None;
+        let sync = Box::pin(self.sync(args, &mut standby));
         let Some(synced) = self.shutdown.run_until_cancelled(sync).await else {
             return Ok(Exit::Shutdown);
         };
-        synced?;
+        if synced? == SyncOutcome::NameRecovered {
+            return Ok(Exit::Restart);
+        }
+        self.status.set_synced();
         services::start(Stage::Synced, self, supervisor)?;
         self.agents = self.start_agents().await?;
         services::start(Stage::AgentsStarted, self, supervisor)?;
+        if let Some(standby) = standby {
+            standby.shutdown().await;
+        }
         let server = api::start(self).await?;
         api::announce(&server);
         notify::ready();
         let promotion = self.role.run_until_promoted();
         let exit = if self.shutdown.run_until_cancelled(promotion).await.is_some() {
             info!("restarting as a replica; guests keep running");
-            Exit::Promoted
+            Exit::Restart
         } else {
             notify::stopping();
             info!("stopping; guests keep running");
@@ -162,6 +188,16 @@ impl Node {
         };
         server.shutdown().await;
         Ok(exit)
+    }
+
+    /// Syncs with the cluster, and starts the standby API if that takes a while.
+    async fn sync(&self, args: &Args, standby: &mut Option<StandbyServer>) -> Result<SyncOutcome> {
+        let mut sync = Box::pin(self.role.sync(self, args.cluster_listen.is_some()));
+        if let Ok(outcome) = tokio::time::timeout(STANDBY_DELAY, &mut sync).await {
+            return outcome;
+        }
+        *standby = Some(api::start_standby(self).await?);
+        sync.await
     }
 
     /// Runs before the node syncs with its cluster, so that a bad setting or a history schema from

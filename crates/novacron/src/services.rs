@@ -1,5 +1,6 @@
 //! The list of node services. To add one, write a module in `services/` and list it here.
 
+mod check_in;
 mod history;
 mod leader;
 mod removal;
@@ -34,8 +35,10 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::StoreOpen, store::failure_monitor),
     (Stage::StoreOpen, store::view_sync),
     (Stage::StoreOpen, removal::worker_monitor),
+    (Stage::StoreOpen, check_in::replica_service),
     (Stage::Synced, leader::service),
     (Stage::Synced, removal::replica_monitor),
+    (Stage::Synced, check_in::announcement_service),
     (Stage::AgentsStarted, history::sync_service),
     (Stage::AgentsStarted, history::mirror_service),
     (Stage::AgentsStarted, history::backfill_service),

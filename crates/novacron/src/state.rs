@@ -17,7 +17,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::gateway::ByteStream;
-use novacron_cluster::{Member, clock, identity};
+use novacron_cluster::{Member, Membership, clock};
 use novacron_model::{Error, Event, Level, Node};
 use novacron_raft::{BackupDir, OpenError, RaftStore, backup, upgrade};
 use novacron_store::{Snapshot, Store, Txn, events, object};
@@ -42,7 +42,7 @@ pub fn daily_backups(config: &Config, data: &Path) -> Result<BackupDir> {
 /// The backup directory. Several nodes may share the configured one, so each uses a subdirectory.
 fn backup_path(config: &Config, data: &Path) -> Result<PathBuf> {
     let Some(dir) = &config.backup.dir else { return Ok(data.join("backups")) };
-    let node = config.name.clone().map_or_else(identity::node_name, Ok)?;
+    let node = Membership::load(&config.cluster_config(), data)?.name;
     Ok(dir.join(node.as_str()))
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use novacron_api::{ApiConfig, Keys, ServerHandle, TlsFiles};
+use novacron_api::{ApiConfig, Keys, ServerHandle, StandbyServer, TlsFiles};
 use novacron_cluster::{NodeRouter, ReplicaClusterApi, WorkerClusterApi};
 use novacron_model::Bytes;
 use tracing::info;
@@ -24,6 +24,13 @@ pub async fn start(node: &Node) -> Result<ServerHandle> {
     node.role.peer_services().serve_api(server.member_api());
     readiness.set(true);
     Ok(server)
+}
+
+/// Tells clients why the node cannot serve yet.
+pub async fn start_standby(node: &Node) -> Result<StandbyServer> {
+    StandbyServer::start(&role_config(node), node.status.subscribe())
+        .await
+        .with_context(|| format!("cannot serve on {}", node.config.api.listen))
 }
 
 /// A replica serves requests from its store; a worker forwards them to a replica.

@@ -35,13 +35,13 @@ pub fn shutdown_on_signal() -> Result<CancellationToken> {
     Ok(shutdown)
 }
 
-/// Re-executes this process with the same arguments, so that it starts in the role now stored in
-/// its data directory. Guests see an ordinary daemon restart; a service manager sees none. Returns
-/// only if the exec fails.
+/// Re-executes this process with the same arguments, so that it starts with the identity now stored
+/// in its data directory. Guests see an ordinary daemon restart; a service manager sees none.
+/// Returns only if the exec fails.
 pub fn reexec() -> anyhow::Error {
     // Prefer the file's path, which keeps the process name, unless an upgrade has replaced it.
     let path = std::env::current_exe().ok().filter(|binary| binary.exists());
     let binary = path.unwrap_or_else(|| "/proc/self/exe".into());
     let error = Command::new(binary).args(std::env::args_os().skip(1)).exec();
-    anyhow::Error::new(error).context("this node was promoted to voter; restart it")
+    anyhow::Error::new(error).context("the daemon cannot restart itself; start it again")
 }

@@ -8,12 +8,14 @@ use anyhow::{Context, Result, bail};
 use novacron_cluster::{
     AgentDeps, Member, Membership, PeerDirectory, PeerServices, Worker, clock, identity,
 };
+use novacron_control::cluster::member::was_assigned;
+use novacron_model::{Error, Name};
 use novacron_raft::RaftStore;
 use novacron_store::{CommitError, RemoteStore, Store};
-use tracing::warn;
+use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::Args;
+use super::{Args, Node};
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::state;
@@ -29,6 +31,15 @@ pub enum Role {
     Replica { member: Arc<Member>, store: Arc<RaftStore> },
     /// A worker, which holds the part of the state that a replica streams to it.
     Worker { worker: Arc<Worker>, store: Arc<RemoteStore> },
+}
+
+/// The result of [`Role::sync`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum SyncOutcome {
+    Synced,
+    /// The cluster knows this node by a name other than its host name. That name is now stored,
+    /// and the daemon must restart to use it.
+    NameRecovered,
 }
 
 impl Role {
@@ -60,17 +71,21 @@ impl Role {
 
     /// Waits until the store is up to date and this node is a registered member. With
     /// `force_listen`, a replica opens its cluster port even if it has no peers.
-    pub async fn sync(&self, data: &Path, force_listen: bool) -> Result<()> {
+    pub async fn sync(&self, node: &Node, force_listen: bool) -> Result<SyncOutcome> {
         match self {
             Self::Replica { member, store } => {
-                sync_replica(data, member, store, force_listen).await
+                sync_replica(node, member, store, force_listen).await
             }
-            Self::Worker { store, .. } => {
+            Self::Worker { worker, store } => {
                 if tokio::time::timeout(SYNC_WARNING_DELAY, store.wait_for_data()).await.is_err() {
-                    warn!("waiting for a voter: none of the known voters responds");
+                    let addresses = worker.uplink.replica_addresses().join(", ");
+                    let message = "this node is waiting for a voter: none serves the cluster state";
+                    let hint = format!("check that the voters at {addresses} run and have quorum");
+                    warn!("{message}; {hint}");
+                    node.status.set_waiting(Error::unavailable(message).hint(hint));
                     store.wait_for_data().await;
                 }
-                Ok(())
+                Ok(SyncOutcome::Synced)
             }
         }
     }
@@ -143,31 +158,49 @@ impl Role {
 /// Opens the cluster port if there are other members, waits until the replica has caught up, and
 /// registers this member.
 async fn sync_replica(
-    data: &Path,
+    node: &Node,
     member: &Arc<Member>,
     store: &RaftStore,
     force_listen: bool,
-) -> Result<()> {
+) -> Result<SyncOutcome> {
+    let data = node.data.path();
     let listens = force_listen || member.has_others()?;
     // Old members of a restored state may still connect, with their own cluster's higher terms.
     if listens && !Membership::is_marked_restored(data) {
         member.listen().await?;
     }
-    let mut warned = false;
     while !store.catch_up().await {
-        if !warned {
-            warn!("waiting for a leader: quorum needs a majority of the voters to be connected");
-        }
-        warned = true;
         tokio::time::sleep(LEADER_RETRY_DELAY).await;
     }
     bootstrap(store).await?;
     member.adopt_restored_state(data).await?;
+    if member.peers.member(member.number).is_none()
+        && was_assigned(&store.snapshot(), member.number)
+    {
+        // The node was removed, but Raft may still need its vote to complete that. The check-in
+        // service then stops the daemon.
+        return std::future::pending().await;
+    }
+    let is_founder = member.number == 1;
+    if let Some(listed) = member.peers.member(member.number)
+        && listed.name() != member.name.as_str()
+        && is_founder
+        && node.config.name.is_none()
+    {
+        Membership::save_founder_name(data, &Name::new(listed.name())?)?;
+        info!(name = listed.name(), "the host name has changed; the node keeps its name");
+        return Ok(SyncOutcome::NameRecovered);
+    }
     if listens {
         member.listen().await?;
     }
     // A node that has just joined is a member before its replica shows that.
-    Ok(member.register().await?)
+    member.register().await?;
+    // The node must start on a full disk too; the name is then recovered from the state.
+    if is_founder && let Err(error) = Membership::save_founder_name(data, &member.name) {
+        warn!(%error, "cannot store the node's name");
+    }
+    Ok(SyncOutcome::Synced)
 }
 
 /// Creates the default project, pool and network.

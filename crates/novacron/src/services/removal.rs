@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
-use novacron_cluster::stop_when_removed;
-use tracing::error;
+use novacron_cluster::wait_for_removal;
 
 use crate::server::{Node, Role};
 
@@ -12,9 +11,14 @@ const NAME: &str = "removal-monitor";
 
 pub fn replica_monitor(node: &Node) -> Option<Arc<dyn NodeService>> {
     let Role::Replica { member, store } = &node.role else { return None };
-    let state = (store.clone(), member.name.to_string(), node.shutdown.clone());
-    Some(from_fn(NAME, OnFailure::Restart, state, |(store, name, shutdown), stop| async move {
-        stop.run_until_cancelled(stop_when_removed(store, name, shutdown)).await;
+    let state =
+        (store.clone(), member.name.to_string(), node.status.clone(), node.shutdown.clone());
+    Some(from_fn(NAME, OnFailure::Restart, state, |state, stop| async move {
+        let (store, name, status, shutdown) = state;
+        if stop.run_until_cancelled(wait_for_removal(&store, &name)).await == Some(true) {
+            status.report_removed();
+            shutdown.cancel();
+        }
         Ok(())
     }))
 }
@@ -22,13 +26,11 @@ pub fn replica_monitor(node: &Node) -> Option<Arc<dyn NodeService>> {
 /// Must start before the first sync, which a removed worker never completes.
 pub fn worker_monitor(node: &Node) -> Option<Arc<dyn NodeService>> {
     let Role::Worker { worker, .. } = &node.role else { return None };
-    let state = (worker.uplink.removed.clone(), node.shutdown.clone());
-    Some(from_fn(NAME, OnFailure::Restart, state, |(removed, shutdown), stop| async move {
+    let state = (worker.uplink.removed.clone(), node.status.clone(), node.shutdown.clone());
+    Some(from_fn(NAME, OnFailure::Restart, state, |(removed, status, shutdown), stop| async move {
         stop.run_until_cancelled(removed.cancelled()).await;
         if removed.is_cancelled() && !shutdown.is_cancelled() {
-            error!(
-                "stopping: this node was removed from its cluster; reuse needs a new --data-dir"
-            );
+            status.report_removed();
             shutdown.cancel();
         }
         Ok(())

@@ -43,12 +43,12 @@ pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
     eprintln!(
         "node \"{}\" will be the only voter, at revision {}. Any later commits are lost.\n\
          No VM starts until each of these nodes is back, fenced or removed: {others}",
-        membership.name,
+        listed.name(),
         state.revision()
     );
     let confirmed = novacron_cli::confirm("Are most voters permanently lost?", args.yes);
     confirmed.map_err(|failure| anyhow!("{failure}"))?;
-    let first_txn = member::recover(&state, clock::now(), membership.name.as_str())?;
+    let first_txn = member::recover(&state, clock::now(), listed.name())?;
     let replaced = restore::replace(&path, |staging| {
         let store = staging.join("new/store");
         restore::create_private_dir(&store)?;

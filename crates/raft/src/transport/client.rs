@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::redirects::Redirects;
 use super::rpc::{self, Failure, RpcConnection};
 use super::{Body, BoxError, PIPE, Service, full};
 use crate::peers::{CallError, Peer, Peers};
@@ -60,6 +61,7 @@ pub struct PeerConnections {
     rpc_connections: Mutex<BTreeMap<u64, CachedConnection<RpcConnection>>>,
     /// Per-member locks, held while the Raft connection is being opened.
     connecting: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
+    redirects: Redirects,
 }
 
 /// A connection and its remote address.
@@ -81,7 +83,20 @@ impl PeerConnections {
         let [calls, pipes, tls] = all.map(|tls| TlsConnector::from(Arc::new(tls)));
         let (open, rpc_connections, connecting) =
             (Mutex::default(), Mutex::default(), Mutex::default());
-        Self { tls, calls, pipes, open, rpc_connections, connecting }
+        Self {
+            tls,
+            calls,
+            pipes,
+            open,
+            rpc_connections,
+            connecting,
+            redirects: Redirects::default(),
+        }
+    }
+
+    /// For a short time, connects to a member at this address instead of its recorded one.
+    pub fn redirect(&self, to: Peer) {
+        self.redirects.set(to);
     }
 
     fn connecting(&self, to: &Peer) -> Arc<tokio::sync::Mutex<()>> {
@@ -110,7 +125,8 @@ impl PeerConnections {
     /// cannot delay Raft traffic.
     pub async fn tunnel(&self, to: &Peer, service: Service) -> Result<Tunnel, CallError> {
         let opened = async {
-            let mut sender = connect(&self.tls, &to.address, member_name(to.number)).await?;
+            let mut sender =
+                connect(&self.tls, &self.redirects.address(to), member_name(to.number)).await?;
             let stream =
                 upgraded(sender.send_request(connect_request(to, service)?).await?).await?;
             Ok(Tunnel { stream, _connection: sender })
@@ -122,7 +138,9 @@ impl PeerConnections {
     /// caller must detect a dead peer by other means.
     pub async fn pipe(&self, to: &Peer, service: Service) -> Result<TokioIo<Upgraded>, CallError> {
         let opened = async {
-            let mut stream = connect_tls(&self.pipes, &to.address, member_name(to.number)).await?;
+            let mut stream =
+                connect_tls(&self.pipes, &self.redirects.address(to), member_name(to.number))
+                    .await?;
             stream.get_mut().1.set_buffer_limit(Some(PIPE_BYTES));
             let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
             // The task ends with the response.
@@ -142,7 +160,7 @@ impl PeerConnections {
         let name = member_name(to.number);
         let request = Request::get(format!("https://{name}{path}")).body(full(Bytes::new()));
         let request = request.map_err(|error| not_sent(to, &error))?;
-        let connected = connect(&self.tls, &to.address, name).await;
+        let connected = connect(&self.tls, &self.redirects.address(to), name).await;
         let mut sender = connected.map_err(|error| not_sent(to, &error))?;
         let response = sender.send_request(request).await;
         let response = response.map_err(|error| not_sent(to, &error))?;
@@ -166,7 +184,8 @@ impl PeerConnections {
         {
             return Ok(known);
         }
-        let sender = connect(&self.tls, &to.address, member_name(to.number)).await?;
+        let sender =
+            connect(&self.tls, &self.redirects.address(to), member_name(to.number)).await?;
         cache(&self.open, to, sender.clone());
         Ok(sender)
     }
@@ -185,7 +204,7 @@ impl PeerConnections {
             return Ok(known);
         }
         let connection = RpcConnection::new(
-            connect_tls(&self.calls, &to.address, member_name(to.number)).await?,
+            connect_tls(&self.calls, &self.redirects.address(to), member_name(to.number)).await?,
         );
         cache(&self.rpc_connections, to, connection.clone());
         Ok(connection)
@@ -226,7 +245,8 @@ impl Peers for PeerConnections {
                 if since.elapsed() > RETRY_MAX {
                     backoff = RETRY_MIN;
                 }
-                let probe = tokio::time::timeout(CONNECT, TcpStream::connect(&peer.address)).await;
+                let address = self.redirects.address(peer);
+                let probe = tokio::time::timeout(CONNECT, TcpStream::connect(address)).await;
                 let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
                 // A member that was never reached may have another address, or be behind a
                 // firewall.

@@ -1,0 +1,77 @@
+//! The API of a node that cannot serve yet: every request gets a 503 with the reason.
+
+use std::time::Duration;
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Extension, Json, Router};
+use novacron_model::{Error, Result};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::connection::Serving;
+use super::{bind, tls, unix};
+use crate::auth::Peer;
+use crate::config::ApiConfig;
+use crate::problem::Problem;
+
+/// How long [`StandbyServer::shutdown`] waits for open connections.
+const GRACE: Duration = Duration::from_millis(200);
+
+/// Holds the API's addresses until the real server takes over.
+#[derive(Debug)]
+pub struct StandbyServer(Serving);
+
+impl StandbyServer {
+    /// Responds with the current `reason`. Nobody can be authenticated without the store, so its
+    /// hint, which may name members and addresses, is sent only on the unix socket.
+    pub async fn start(config: &ApiConfig, reason: watch::Receiver<Error>) -> Result<Self> {
+        let mut listeners = Vec::new();
+        for address in &config.listen {
+            listeners.push(bind(*address).await?);
+        }
+        let (_, socket) = unix::bind(&config.data_dir, config.group.as_deref())?;
+        let tls = tls::setup(config, &config.listen)?;
+        let respond = move |Extension(peer): Extension<Peer>| {
+            let reason = reason.borrow().clone();
+            std::future::ready(unavailable(reason, matches!(peer, Peer::Unix { .. })))
+        };
+        let router =
+            Router::new().route("/healthz", get(crate::rest::system::healthz)).fallback(respond);
+        let (closing, connections) = (CancellationToken::new(), TaskTracker::new());
+        let serving = Serving { router, closing, connections: connections.clone() };
+        connections.spawn(serving.clone().unix(socket, config.group.is_some()));
+        for (listener, address) in listeners.into_iter().zip(&config.listen) {
+            let acceptor = tls.acceptor.clone().filter(|_| !address.ip().is_loopback());
+            connections.spawn(serving.clone().tcp(listener, acceptor));
+        }
+        Ok(Self(serving))
+    }
+
+    /// Releases the addresses.
+    pub async fn shutdown(self) {
+        self.0.closing.cancel();
+        self.0.connections.close();
+        // The listeners close at once; a client that is still connected does not hold them.
+        let _ = tokio::time::timeout(GRACE, self.0.connections.wait()).await;
+    }
+}
+
+fn unavailable(reason: Error, is_local: bool) -> Response {
+    let status = StatusCode::SERVICE_UNAVAILABLE;
+    let remote_hint = "use another node, or run `novacron cluster status` on this one for details";
+    let problem = Problem {
+        kind: "about:blank".to_owned(),
+        title: "Service Unavailable".to_owned(),
+        status: status.as_u16(),
+        code: reason.code,
+        detail: reason.message,
+        field: None,
+        hint: if is_local { reason.hint } else { Some(remote_hint.to_owned()) },
+    };
+    let headers =
+        [(header::CONTENT_TYPE, "application/problem+json"), (header::CACHE_CONTROL, "no-store")];
+    (status, headers, Json(problem)).into_response()
+}
