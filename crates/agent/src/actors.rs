@@ -97,7 +97,7 @@ impl ActorSlot {
     pub fn register_guest(&mut self, uid: Uuid) {
         let mut guests = lock(&self.actors.guests);
         if let Some(previous) = self.guest.replace(uid) {
-            guests.remove(&previous);
+            self.unregister(&mut guests, previous);
         }
         guests.insert(uid, self.key.clone());
     }
@@ -130,9 +130,16 @@ impl ActorSlot {
     /// Runs with the slots locked, so that it cannot remove the guest entry of a successor actor.
     fn remove_from(&self, slots: &mut ActorSlots) {
         if let Some(guest) = self.guest {
-            lock(&self.actors.guests).remove(&guest);
+            self.unregister(&mut lock(&self.actors.guests), guest);
         }
         slots.remove(&self.key);
+    }
+
+    /// Keeps the entry if the guest's VM was renamed and the actor of its new key has taken over.
+    fn unregister(&self, guests: &mut HashMap<Uuid, Key>, guest: Uuid) {
+        if guests.get(&guest) == Some(&self.key) {
+            guests.remove(&guest);
+        }
     }
 }
 

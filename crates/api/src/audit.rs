@@ -76,7 +76,7 @@ pub fn append(
     let deleted = txn.deletes.iter().any(|key| key.as_str() == object_key);
     let after = match written {
         Some(put) => Stored::read(put.value.get()),
-        None if deleted => None,
+        None if deleted => renamed(txn, before.as_ref()),
         None => before.clone(),
     };
     let object = after.as_ref().or(before.as_ref()).and_then(|known| known.reference(audited.kind));
@@ -91,6 +91,13 @@ pub fn append(
     // A transaction that only frees space must still count as one with the audit entry added.
     txn.frees = txn.only_frees();
     txn.append_entry(STREAM, KEEP, &entry)
+}
+
+/// The object that a transaction writes under another key, if it renames it.
+fn renamed(txn: &Txn, before: Option<&Stored>) -> Option<Stored> {
+    let uid = &before?.meta["uid"];
+    let specs = txn.puts.iter().filter(|put| put.key.section().is_none());
+    specs.filter_map(|put| Stored::read(put.value.get())).find(|after| after.meta["uid"] == *uid)
 }
 
 /// Writes entries that are part of no other transaction.

@@ -3,11 +3,11 @@
 use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::vm;
 use novacron_control::identity::user;
-use novacron_control::{Admitted, Request, task};
+use novacron_control::{Admitted, Request, rename, task};
 use novacron_model::identity::session::ResetPassword;
-use novacron_model::request::{DrainRequest, StopRequest};
+use novacron_model::request::{DrainRequest, RenameRequest, StopRequest};
 use novacron_model::tenancy::project;
-use novacron_model::{Error, Kind, Member, Node, Object, Task, User, Vm};
+use novacron_model::{Error, Kind, KindId, Member, Name, Node, Object, Task, User, Vm};
 use novacron_store::object;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -47,6 +47,11 @@ pub async fn perform(
         Ok((command.admit(request, target.name)?, ()))
     })
     .await?;
+    if let VerbCommand::Rename(kind, new) = &command {
+        let name = rename::new_name(*kind, target.name, new);
+        let renamed = Target { project: target.project, name: &name };
+        return resource::get(api, &api.store.snapshot(), row, renamed);
+    }
     match (verb.response, task) {
         (route_table::VerbResponse::Task, Some(task)) => {
             objects::task(api, project, &task.to_string())
@@ -73,6 +78,7 @@ enum VerbCommand {
     Member(MemberVerb),
     /// Its response holds a secret that admission never sees.
     ResetPassword(ResetPassword),
+    Rename(KindId, Name),
     UnlockUser,
     CancelTask,
 }
@@ -84,6 +90,10 @@ impl VerbCommand {
                 Ok(Self::Vm(Box::new(verb)))
             };
         match (kind, verb) {
+            (_, "rename") => {
+                let body: RenameRequest = body::strict(body)?;
+                Ok(Self::Rename(route_table::row_of(kind).id, body.name))
+            }
             (Vm::KIND, "start") => plain(vm::start),
             (Vm::KIND, "reset") => plain(vm::reset),
             (Vm::KIND, "pause") => plain(vm::pause),
@@ -139,6 +149,7 @@ impl VerbCommand {
                 let member = object::expect::<Member>(request.state, None, name)?;
                 Ok(verb(request, &member)?)
             }
+            Self::Rename(kind, new) => Ok(rename::rename(request, *kind, name, new)?),
             Self::UnlockUser => {
                 let user = object::expect::<User>(request.state, None, name)?;
                 Ok(user::account::unlock(request, &user)?)

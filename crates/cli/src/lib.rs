@@ -86,10 +86,10 @@ pub enum Command {
     Image(storage::image::ImageCommand),
     /// Manage VM networks
     #[command(subcommand)]
-    Network(StandardCommand<novacron_model::Network>),
+    Network(verbs::RenamableCommand<novacron_model::Network>),
     /// Manage affinity and anti-affinity placement groups
     #[command(subcommand)]
-    Group(StandardCommand<novacron_model::Group>),
+    Group(verbs::RenamableCommand<novacron_model::Group>),
     /// Manage VM disk snapshots and snapshot schedules
     #[command(subcommand)]
     Snapshot(storage::snapshot::SnapshotCommand),

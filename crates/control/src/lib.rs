@@ -63,6 +63,7 @@ pub mod network;
 pub mod plan;
 mod planners;
 mod reference;
+pub mod rename;
 pub mod storage;
 pub mod task;
 pub mod tenancy;

@@ -5,8 +5,8 @@ use utoipa::ToSchema;
 
 use crate::error::{Error, Result};
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -31,7 +31,7 @@ impl Kind for Network {
         id: KindId::Network,
         display_name: "network",
         allows: Allows::ALL,
-        verbs: &[],
+        verbs: &[Verb::RENAME],
         // `bridge`: attach it to a host bridge.
         rbac: Rbac { extra: &["bridge"], system_only: &["bridge"], ..Rbac::of(Area::Workloads) },
         visibility: Visibility::ByPermission,

@@ -69,6 +69,13 @@ pub struct RestoreRequest {
     pub stop: bool,
 }
 
+/// Body of `rename`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RenameRequest {
+    /// The new name; for a snapshot, without the VM prefix.
+    pub name: Name,
+}
+
 /// Body of `clone`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CloneRequest {

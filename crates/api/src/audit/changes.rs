@@ -19,6 +19,12 @@ pub fn between(before: Option<&Stored>, after: Option<&Stored>) -> Vec<AuditChan
     let remains = |after: &&Stored| !after.is_deleting() || before.is_some_and(Stored::is_deleting);
     let after = after.filter(remains);
     let mut found = Vec::new();
+    if let (Some(before), Some(after)) = (before, after)
+        && before.meta["name"] != after.meta["name"]
+    {
+        let (before, after) = (before.meta.get("name").cloned(), after.meta.get("name").cloned());
+        found.push(AuditChange { field: "meta.name".to_owned(), before, after });
+    }
     compare("spec", before.map(|it| &it.spec), after.map(|it| &it.spec), &mut found);
     for part in ["labels", "annotations"] {
         let old = before.and_then(|before| before.meta.get(part));

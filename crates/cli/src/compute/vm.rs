@@ -77,6 +77,8 @@ pub enum VmCommand {
         #[arg(value_name = "VM")]
         name: String,
     },
+    /// Rename a VM, with its snapshots and the volumes created with it
+    Rename(crate::verbs::RenameArgs),
     /// Delete VMs and the volumes created with them
     Delete(DeleteArgs),
     /// Start VMs
@@ -144,6 +146,7 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
         VmCommand::Set(args) => set::set(session, *args).await,
         VmCommand::Revert { name } => hardware::revert(session, &name).await,
         VmCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
+        VmCommand::Rename(args) => crate::verbs::rename(session, &NOUN, &args).await,
         VmCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
         VmCommand::Start(args) => lifecycle::plain(session, "start", "started", &args).await,
         VmCommand::Stop(args) => lifecycle::stop(session, "stop", "stopped", &args).await,

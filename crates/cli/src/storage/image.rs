@@ -77,6 +77,8 @@ pub enum ImageCommand {
         #[arg(value_name = "IMAGE")]
         name: String,
     },
+    /// Rename an image that no VM or volume uses
+    Rename(crate::verbs::RenameArgs),
     /// Delete unused images
     Delete(DeleteArgs),
 }
@@ -107,6 +109,7 @@ pub async fn run(session: &Session, command: ImageCommand) -> Result<()> {
             set::set(session, &NOUN, &name, &labels, json!({})).await
         }
         ImageCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
+        ImageCommand::Rename(args) => crate::verbs::rename(session, &NOUN, &args).await,
         ImageCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
     }
 }

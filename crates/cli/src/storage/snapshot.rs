@@ -82,6 +82,13 @@ pub enum SnapshotCommand {
     },
     /// Set or show a VM's snapshot schedule and retention
     Schedule(schedule::ScheduleArgs),
+    /// Rename a snapshot
+    Rename {
+        #[command(flatten)]
+        snapshot_name: SnapshotName,
+        /// New name of the snapshot
+        new_name: String,
+    },
     /// Delete a snapshot
     Delete {
         #[command(flatten)]
@@ -125,6 +132,10 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<()> {
             restore(session, &snapshot_name, stop, &wait).await
         }
         SnapshotCommand::Schedule(args) => schedule::run(session, &args).await,
+        SnapshotCommand::Rename { snapshot_name, new_name } => {
+            let args = crate::verbs::RenameArgs { name: snapshot_name.name(), new_name };
+            crate::verbs::rename(session, &NOUN, &args).await
+        }
         SnapshotCommand::Delete { snapshot_name, yes, wait } => {
             let names = vec![snapshot_name.name()];
             let selector = Selector::named(names);

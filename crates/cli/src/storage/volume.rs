@@ -83,6 +83,8 @@ pub enum VolumeCommand {
         #[arg(value_name = "VOLUME")]
         name: String,
     },
+    /// Rename a volume that no running VM uses
+    Rename(crate::verbs::RenameArgs),
     /// Delete volumes and their data
     Delete(DeleteArgs),
     /// Attach a volume to a VM, by hot-plug if the VM is running
@@ -260,6 +262,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
         VolumeCommand::Resize(args) => resize(session, &args).await,
         VolumeCommand::Export(args) => export(session, &args).await,
         VolumeCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
+        VolumeCommand::Rename(args) => crate::verbs::rename(session, &NOUN, &args).await,
         VolumeCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
         VolumeCommand::Attach { volume, vm, disk, bus, wait } => {
             let mut body = json!({"volume": volume});

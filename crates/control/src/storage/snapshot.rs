@@ -79,6 +79,8 @@ pub(crate) fn take(
     let snapshot = Object::<Snapshot> { meta, spec, status: SnapshotStatus::default() };
     let rows = vec![project_row(&project), row(index::VM, &vm.meta.uid)];
     request.put_new(txn, &snapshot, rows)?;
+    let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
+    crate::rename::record_snapshot(txn, request.state, &vm_key, snapshot.meta.uid)?;
     Ok(snapshot)
 }
 

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Scope};
 
@@ -20,7 +20,7 @@ impl Kind for Group {
         id: KindId::Group,
         display_name: "group",
         allows: Allows::ALL,
-        verbs: &[],
+        verbs: &[Verb::RENAME],
         rbac: Rbac::of(Area::Workloads),
         visibility: Visibility::ByPermission,
         redaction: Redaction::None,

@@ -102,6 +102,7 @@ impl Kind for Vm {
 }
 
 const VERBS: &[Verb] = &[
+    Verb::RENAME,
     Verb::new("start", "Starts the VM.", None, VerbResponse::Task),
     Verb::new(
         "stop",

@@ -3,6 +3,8 @@
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
+use crate::request::RenameRequest;
+
 /// Named schemas, as utoipa collects them.
 pub type Schemas = Vec<(String, RefOr<Schema>)>;
 
@@ -18,6 +20,13 @@ pub struct Verb {
 }
 
 impl Verb {
+    pub const RENAME: Self = Self::new(
+        "rename",
+        "Changes the name, and every reference to it. The UID stays the same.",
+        Some(Body::required::<RenameRequest>()),
+        VerbResponse::Object,
+    );
+
     pub const fn new(
         name: &'static str,
         summary: &'static str,

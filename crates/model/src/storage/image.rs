@@ -5,8 +5,8 @@ use utoipa::ToSchema;
 
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -28,7 +28,7 @@ impl Kind for Image {
         id: KindId::Image,
         display_name: "image",
         allows: Allows::ALL,
-        verbs: &[],
+        verbs: &[Verb::RENAME],
         // `fetch`: make a node download it from a URL, over the nodes' network.
         rbac: Rbac { extra: &["fetch"], system_only: &["fetch"], ..Rbac::of(Area::Workloads) },
         visibility: Visibility::ByPermission,

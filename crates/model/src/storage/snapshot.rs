@@ -5,8 +5,8 @@ use utoipa::ToSchema;
 
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, NameRule, ObjectRef, Scope};
 use crate::name::Name;
@@ -24,7 +24,7 @@ impl Kind for Snapshot {
         id: KindId::Snapshot,
         display_name: "snapshot",
         allows: Allows::ALL,
-        verbs: &[],
+        verbs: &[Verb::RENAME],
         rbac: Rbac::of(Area::Workloads),
         visibility: Visibility::ByPermission,
         redaction: Redaction::None,

@@ -6,8 +6,8 @@ use uuid::Uuid;
 
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -25,7 +25,7 @@ impl Kind for Volume {
         id: KindId::Volume,
         display_name: "volume",
         allows: Allows::ALL,
-        verbs: &[],
+        verbs: &[Verb::RENAME],
         rbac: Rbac { extra: &["export"], ..Rbac::of(Area::Workloads) },
         visibility: Visibility::ByPermission,
         redaction: Redaction::None,

@@ -124,7 +124,9 @@ impl Actor {
             |vm: &Object<Vm>| vm.status.left.iter().any(|left| left.node == node.config.node);
         let Some(vm) = vm.filter(|vm| left(vm) || !report::is_cleaned(&state, &key)) else {
             self.clear_progress();
-            self.uid.inspect(|uid| node.vm_logs.forget(*uid));
+            if let Some(uid) = self.uid.filter(|uid| !is_renamed(&node, &state, *uid)) {
+                node.vm_logs.forget(uid);
+            }
             return Ok(Next::Leave);
         };
         self.load_runtime(&vm);
@@ -460,6 +462,12 @@ impl Actor {
             }
         }
     }
+}
+
+/// Whether a VM that no longer exists under its actor's key is on this node under another name.
+fn is_renamed(node: &Node, state: &Snapshot, uid: Uuid) -> bool {
+    let assigned = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
+    assigned.iter().any(|vm| vm.meta.uid == uid && vm.meta.deleting.is_none())
 }
 
 /// The progress step of a VM in this state; `None` if the state is stable.
