@@ -32,6 +32,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     let running = data_dir::in_use(&data_dir);
     let findings = doctor::examine(&doctor::Config {
         qemu: config.qemu.binary,
+        own_users: config.qemu.own_users,
         qemu_img: "qemu-img".into(),
         listen: if running { Vec::new() } else { vec![config.api.listen] },
         data_dir,

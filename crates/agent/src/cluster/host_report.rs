@@ -104,6 +104,7 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
             powers: driver.optional.iter().map(|capability| (*capability).to_owned()).collect(),
             lacks: driver.lacks.iter().map(|part| (*part).to_owned()).collect(),
             cpu: driver.cpu.clone(),
+            machine_types: driver.machine_types.clone(),
         }],
         remarks: host.remarks.clone(),
         simulated: host.simulated,
@@ -164,7 +165,11 @@ async fn usage(
 
 fn should_report(old: &PoolUsage, new: &PoolUsage) -> bool {
     let free_changed = old.free.0.abs_diff(new.free.0) > old.total.0 / FREE_SPACE_DIVISOR;
-    free_changed || old.total != new.total || old.path != new.path || old.error != new.error
+    free_changed
+        || old.total != new.total
+        || old.path != new.path
+        || old.error != new.error
+        || old.mount != new.mount
 }
 
 async fn commit(node: &Node, key: &Key, txn: novacron_store::Txn) -> Result<()> {

@@ -20,6 +20,7 @@ mod migration;
 mod migration_effects;
 pub(crate) mod observe;
 mod outcome;
+mod platform;
 mod policy;
 mod running;
 mod snapshot;

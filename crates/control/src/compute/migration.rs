@@ -23,6 +23,7 @@ mod method;
 mod next;
 
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT, SWITCH};
+use novacron_model::compute::vm::platform::ZSTD;
 use novacron_model::compute::vm::{
     LeftoverFile, Migration, MigrationCleanup, MigrationMethod, MigrationSide, MigrationStep,
     Placement, SideState,
@@ -43,7 +44,7 @@ use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::{commit_error, task};
 
-pub(crate) use self::method::channels;
+pub(crate) use self::method::{channels, hypervisor_has};
 
 /// Status section with the migration's current step. `SECTIONS` lists all related sections.
 pub(crate) const MIGRATION: &str = "migration";
@@ -116,7 +117,9 @@ fn begin_copy(
     observed: &MigrationState<'_>,
 ) -> Result<Txn> {
     let pace = observed.source.and_then(|side| side.pace);
-    let planned = method::choose_method(observed.migration, pace, observed.now);
+    let nodes = [&observed.migration.from, &observed.migration.to];
+    let zstd = nodes.iter().all(|node| hypervisor_has(state, node.as_str(), ZSTD));
+    let planned = method::choose_method(observed.migration, pace, zstd, observed.now);
     let mut txn = put_migration(state, vm_key, project, &planned)?;
     if planned.forecast.is_some() {
         task::note_migration(&mut txn, state, project, planned.task, &migration_summary(&planned))?;

@@ -76,6 +76,7 @@ impl World {
             powers: vec!["snapshots".into(), "migration".into(), "post_copy".into()],
             lacks: vec![],
             cpu: None,
+            machine_types: vec![],
         };
         let report = NodeReport {
             version: "0".into(),

@@ -17,7 +17,7 @@ pub mod migration;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_model::Result;
-use novacron_model::compute::vm::Cpu;
+use novacron_model::compute::vm::{Cpu, Platform};
 use uuid::Uuid;
 
 pub use capability::{
@@ -25,8 +25,8 @@ pub use capability::{
     OnlineResize, PRIVILEGED_PORTS, Screen, Serial, Snapshots,
 };
 pub use error::{
-    BRIDGES_NEED_ROOT, agent_unresponsive, no_such_bridge, no_such_device, no_such_file,
-    not_running, same_epoch, snapshot_missing, snapshot_of_raw, still_running,
+    BRIDGES_NEED_ROOT, agent_unresponsive, disk_locked, no_such_bridge, no_such_device,
+    no_such_file, not_running, same_epoch, snapshot_missing, snapshot_of_raw, still_running,
 };
 pub use freeze::{Freeze, Frozen, while_frozen};
 pub use guest::{GuestEvent, Handle, Observed, Phase, Stop, event_stream};
@@ -53,6 +53,8 @@ pub struct Capabilities {
     pub lacks: Vec<&'static str>,
     /// The largest CPU feature set available to guests; `None` if it cannot be determined.
     pub cpu: Option<Cpu>,
+    /// The versioned machine types, newest first; empty if the driver has none.
+    pub machine_types: Vec<String>,
 }
 
 /// A hypervisor driver, which starts, observes and stops the guests of one host.
@@ -66,6 +68,11 @@ pub trait Hypervisor: Send + Sync + 'static {
 
     /// Returns the guest's current state. Never starts anything.
     async fn observe(&self, handle: &Handle) -> Result<Observed>;
+
+    /// Returns the machine type of a live guest, if the driver has machine types.
+    async fn platform(&self, _handle: &Handle) -> Result<Option<Platform>> {
+        Ok(None)
+    }
 
     /// Finds the live process with this uid, however it was started. Used to adopt a guest when the
     /// daemon died between starting it and storing its handle.

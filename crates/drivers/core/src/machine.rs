@@ -4,7 +4,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use novacron_model::CpuSet;
-use novacron_model::compute::vm::{Cpu, DiskBus, Firmware, NicModel, NumaPolicy, Preset, Protocol};
+use novacron_model::compute::vm::{
+    Cpu, DiskBus, Firmware, NicModel, NumaPolicy, Platform, Preset, Protocol,
+};
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use uuid::Uuid;
@@ -20,6 +22,8 @@ pub struct Machine {
     /// The guest's CPU model. The guest does not start unless the host provides exactly this model.
     /// `None` exposes all features of the host CPU.
     pub cpu: Option<Cpu>,
+    /// The machine type. `None` selects the hypervisor's newest.
+    pub platform: Option<Platform>,
     pub memory: Bytes,
     /// The guest's NUMA nodes; their CPUs and memory add up to the machine's. If empty, the guest
     /// sees one node and the host places its memory freely.
@@ -91,6 +95,8 @@ pub struct Drive {
     pub backing: Option<(PathBuf, DiskFormat)>,
     /// Enforced from the start by drivers with the `hotplug` capability; ignored by others.
     pub limits: IoLimits,
+    /// The file is on storage that other nodes also use.
+    pub shared: bool,
 }
 
 /// A CD-ROM drive of a guest.

@@ -1,5 +1,8 @@
-//! Puts each guest in its own cgroup outside the daemon's, so that stopping the daemon's service
-//! does not kill guests. Supports cgroup v2 and the `name=systemd` hierarchy of v1. Sets no limits.
+//! Puts each guest in its own cgroup. Supports cgroup v2 and the `name=systemd` hierarchy of v1.
+//!
+//! If systemd has delegated a cgroup to the daemon's service, the guests' cgroups are its children;
+//! the unit's `KillMode=process` spares them. Otherwise they are in `/novacron`, so that a service
+//! manager that kills the daemon's cgroup does not kill guests.
 //!
 //! A guest starts in the daemon's cgroup and is moved once it responds, because a process cannot
 //! create threads while the kernel moves it. If the daemon dies in between, the next one moves it.
@@ -11,27 +14,38 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
+const UNDELEGATED: &str = "novacron";
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cgroups {
-    /// `<mount>/novacron` in each hierarchy that service managers use to kill processes.
+    /// The parent of the guests' cgroups in each hierarchy that service managers use to kill
+    /// processes.
     parents: Vec<PathBuf>,
+    /// `<mount>/novacron` in the hierarchies with a delegated cgroup. Adopted guests may come from
+    /// there.
+    undelegated: Vec<PathBuf>,
 }
 
 impl Cgroups {
     /// Finds the hierarchies in which this process may create cgroups.
     pub fn probe() -> Self {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let trees = trees(&mounts);
+        let service = own_service(&memberships)
+            .filter(|service| trees.iter().any(|tree| is_delegated(&tree.mount.join(service))));
         let mut seen = BTreeSet::new();
-        let mut parents = Vec::new();
-        for Tree { device, mount } in trees(&mounts) {
-            let parent = mount.join("novacron");
+        let mut cgroups = Self::default();
+        for Tree { device, mount } in trees {
+            let parent = mount.join(service.unwrap_or(UNDELEGATED));
             // A tree may be mounted several times, some of them read-only.
             if !seen.contains(&device) && usable(&parent) {
                 seen.insert(device);
-                parents.push(parent);
+                cgroups.parents.push(parent);
+                cgroups.undelegated.extend(service.map(|_| mount.join(UNDELEGATED)));
             }
         }
-        Self { parents }
+        cgroups
     }
 
     pub fn is_empty(&self) -> bool {
@@ -61,12 +75,29 @@ impl Cgroups {
 
     /// Removes the guest's cgroups. Its process must have exited.
     pub fn remove(&self, uid: Uuid) {
-        for parent in &self.parents {
+        for parent in self.parents.iter().chain(&self.undelegated) {
             // Fails while the kernel is still tearing down the process, or if the cgroup does not
             // exist. An empty cgroup is harmless and is reused at the next start.
             let _ = fs::remove_dir(parent.join(uid.to_string()));
         }
     }
+}
+
+/// This process's cgroup, relative to the mount, if it is that of a systemd service.
+fn own_service(memberships: &str) -> Option<&str> {
+    memberships.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+        let is_service = Path::new(path).extension().is_some_and(|kind| kind == "service");
+        (matches!(controllers, "" | "name=systemd") && is_service).then_some(path)
+    })
+}
+
+/// systemd marks the cgroups of units with `Delegate=yes`.
+fn is_delegated(group: &Path) -> bool {
+    ["trusted.delegate", "user.delegate"].into_iter().any(|name| {
+        let mut value = [0_u8; 1];
+        rustix::fs::getxattr(group, name, &mut value[..]).is_ok() && value == *b"1"
+    })
 }
 
 fn has_process(group: &Path, pid: u32) -> bool {
@@ -115,6 +146,14 @@ fn trees(mountinfo: &str) -> Vec<Tree> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_service_can_have_a_delegated_cgroup() {
+        let service = "4:cpu,cpuacct:/\n0::/system.slice/novacron.service\n";
+        assert_eq!(own_service(service), Some("system.slice/novacron.service"));
+        assert_eq!(own_service("0::/user.slice/user@0.service/app.slice/shell.scope\n"), None);
+        assert_eq!(own_service("0::/\n"), None);
+    }
 
     #[test]
     fn both_versions_are_found_among_mounts() {

@@ -6,6 +6,7 @@
 
 mod drives;
 mod firmware;
+mod syntax;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -18,6 +19,7 @@ use novacron_model::{Error, Result};
 use serde_json::{Value, json};
 
 use super::cpu;
+use super::disk_io::DiskIo;
 use novacron_driver::{Boot, Forward, GuestCell, Machine, NicPort};
 use novacron_host::hardware::Accelerator;
 use novacron_network::Tap;
@@ -61,10 +63,20 @@ pub(super) struct LaunchContext<'a> {
     pub tpm: Option<i32>,
     /// Inherited tap devices, keyed by NIC index.
     pub taps: &'a BTreeMap<usize, Tap>,
+    pub backends: Backends,
+}
+
+/// How the host backs the guest's devices. The guest cannot see these options.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Backends {
+    /// This QEMU does not accept JSON after `-netdev`.
+    pub no_json_netdev: bool,
+    /// The I/O mode of each drive, in order.
+    pub disks: Vec<DiskIo>,
 }
 
 pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Result<Vec<OsString>> {
-    let mut args = Args::default();
+    let mut args = Args { backends: context.backends.clone(), ..Args::default() };
     args.identity(machine, context)?;
     args.memory(&machine.cells);
     args.channels(context)?;
@@ -82,7 +94,7 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     for (index, nic) in machine.nics.iter().enumerate() {
         args.nic(index, nic, context.taps.get(&index))?;
     }
-    args.fixed_devices();
+    args.fixed_devices(machine);
     if machine.paused || machine.incoming {
         args.arg("-S");
     }
@@ -98,6 +110,7 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
 #[derive(Default)]
 struct Args {
     items: Vec<OsString>,
+    backends: Backends,
     has_scsi: bool,
     /// The number of SATA ports assigned so far.
     sata: usize,
@@ -116,6 +129,14 @@ impl Args {
     #[expect(clippy::needless_pass_by_value, reason = "callers write the JSON in place")]
     fn json(&mut self, option: &str, value: Value) {
         self.option(option, value.to_string());
+    }
+
+    fn netdev(&mut self, netdev: Value) {
+        if self.backends.no_json_netdev {
+            self.option("-netdev", syntax::key_values(&netdev));
+        } else {
+            self.json("-netdev", netdev);
+        }
     }
 
     fn identity(&mut self, machine: &Machine, context: &LaunchContext<'_>) -> Result<()> {
@@ -218,10 +239,10 @@ impl Args {
         let id = format!("net{index}");
         if let Some(tap) = tap {
             let fd = tap.fd.as_raw_fd().to_string();
-            self.json("-netdev", json!({"type": "tap", "id": id, "fd": fd}));
+            self.netdev(json!({"type": "tap", "id": id, "fd": fd}));
         } else {
             let forwards: Vec<Value> = nic.forwards.iter().map(forward).collect::<Result<_>>()?;
-            self.json("-netdev", json!({"type": "user", "id": id, "hostfwd": forwards}));
+            self.netdev(json!({"type": "user", "id": id, "hostfwd": forwards}));
         }
         let mac = nic.mac.map(|byte| format!("{byte:02x}")).join(":");
         let driver = match nic.model {
@@ -238,13 +259,15 @@ impl Args {
         Ok(())
     }
 
-    fn fixed_devices(&mut self) {
+    fn fixed_devices(&mut self, machine: &Machine) {
         self.json(
             "-object",
             json!({"qom-type": "rng-random", "id": "random", "filename": "/dev/urandom"}),
         );
         self.json("-device", json!({"driver": "virtio-rng-pci", "rng": "random"}));
-        self.json("-device", json!({"driver": "pvpanic-pci"}));
+        let on_pci = machine.platform.as_ref().is_none_or(|platform| platform.pvpanic_pci);
+        let pvpanic = if on_pci { "pvpanic-pci" } else { "pvpanic" };
+        self.json("-device", json!({"driver": pvpanic}));
         self.json("-device", json!({"driver": "VGA"}));
         // A tablet gives the screen an absolute pointer.
         self.json("-device", json!({"driver": "qemu-xhci", "id": "usb"}));

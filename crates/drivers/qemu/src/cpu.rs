@@ -1,24 +1,15 @@
 //! Queries the CPU features that QEMU can offer on this host, and builds the `-cpu` argument.
 //!
-//! Named CPU models differ between QEMU versions and are unusable if the host lacks one of their
-//! features. Guests therefore get the baseline model plus each further feature by name, so the same
-//! argument produces the same CPU everywhere.
+//! Named CPU models are unusable if the host lacks one of their features. Guests therefore get the
+//! most basic model plus each further feature by name, so the same argument produces the same CPU
+//! everywhere. Under KVM they also get the family and model of a real CPU.
 
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
-use std::path::Path;
-use std::process::Stdio;
-use std::time::Duration;
-
-use novacron_model::compute::vm::Cpu;
+use novacron_model::compute::vm::{Cpu, KvmCpu};
 use serde_json::{Value, json};
-use tokio::process::Command;
 
-use super::qmp::Qmp;
+use super::qmp::{Qmp, QmpError};
 use novacron_host::hardware::Accelerator;
 
-/// The timeout for a query that normally takes under 100 ms.
-const TIMEOUT: Duration = Duration::from_secs(20);
 /// The vendor whose CPUs use the [`INTEL_MITIGATION_FLAGS`] to report which mitigations they do not
 /// need.
 const INTEL: &str = "GenuineIntel";
@@ -98,39 +89,43 @@ const INTEL_MITIGATION_FLAGS: [&str; 7] = [
     "skip-l1dfl-vmentry",
     "taa-no",
 ];
+/// Paravirtual features that the basic model does not enable. `virt-ssbd` controls Speculative
+/// Store Bypass on AMD CPUs that have no `amd-ssbd`.
+const KVM_FEATURES: [&str; 8] = [
+    "kvm-asyncpf-int",
+    "kvm-poll-control",
+    "kvm-pv-eoi",
+    "kvm-pv-ipi",
+    "kvm-pv-sched-yield",
+    "kvm-pv-tlb-flush",
+    "kvm-pv-unhalt",
+    "virt-ssbd",
+];
 
-/// Asks a QEMU with no machine for its largest CPU feature set, excluding the features in
-/// `without`.
-pub(super) async fn query_features(
-    binary: &Path,
+/// Asks QEMU for its largest CPU, excluding the features in `without`.
+pub(super) async fn query(
+    qmp: &Qmp,
     accelerator: Accelerator,
     without: &[String],
-) -> Result<Cpu, String> {
-    let query = async {
-        let (local, remote) = UnixStream::pair().map_err(|error| error.to_string())?;
-        local.set_nonblocking(true).map_err(|error| error.to_string())?;
-        let remote = OwnedFd::from(remote);
-        let _qemu = Command::new(binary)
-            .args(["-machine", "none", "-accel", accelerator.as_str(), "-nodefaults"])
-            .args(["-no-user-config", "-display", "none", "-S", "-qmp", "stdio"])
-            .stdin(Stdio::from(remote.try_clone().map_err(|error| error.to_string())?))
-            .stdout(Stdio::from(remote))
-            .stderr(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(|error| error.to_string())?;
-        let local = tokio::net::UnixStream::from_std(local).map_err(|error| error.to_string())?;
-        let (qmp, _) = Qmp::connect(local).await.map_err(|error| error.to_string())?;
-        let off: serde_json::Map<String, Value> =
-            without.iter().map(|feature| (feature.clone(), false.into())).collect();
-        let request = json!({"type": "full", "model": {"name": "max", "props": off}});
-        let response = qmp.call("query-cpu-model-expansion", request).await;
-        response
-            .map(|response| parse_features(&response["model"]["props"]))
-            .map_err(|error| error.to_string())
-    };
-    let timed_out = |_| format!("QEMU did not respond within {} s", TIMEOUT.as_secs());
-    tokio::time::timeout(TIMEOUT, query).await.map_err(timed_out)?
+) -> Result<Cpu, QmpError> {
+    let off: serde_json::Map<String, Value> =
+        without.iter().map(|feature| (feature.clone(), false.into())).collect();
+    let request = json!({"type": "full", "model": {"name": "max", "props": off}});
+    let response = qmp.call("query-cpu-model-expansion", request).await?;
+    let properties = &response["model"]["props"];
+    let kvm = parse_kvm(properties).filter(|_| accelerator == Accelerator::Kvm);
+    Ok(Cpu { kvm, ..parse_features(properties) })
+}
+
+fn parse_kvm(properties: &Value) -> Option<KvmCpu> {
+    let number = |name: &str| u32::try_from(properties[name].as_u64()?).ok();
+    let features = KVM_FEATURES.into_iter().filter(|feature| properties[feature] == true);
+    Some(KvmCpu {
+        family: number("family").filter(|family| *family != 0)?,
+        model: number("model")?,
+        stepping: number("stepping")?,
+        features: features.map(str::to_owned).collect(),
+    })
 }
 
 fn parse_features(properties: &Value) -> Cpu {
@@ -148,7 +143,10 @@ pub(super) fn argument(cpu: Option<&Cpu>, accelerator: Accelerator) -> String {
         (Some(cpu), _) => {
             // With `enforce`, QEMU refuses to start if any feature is unavailable.
             let mut value = format!("qemu64,svm=off,enforce=on,vendor={}", cpu.vendor);
-            for feature in cpu.all() {
+            if let Some(KvmCpu { family, model, stepping, .. }) = &cpu.kvm {
+                value = format!("{value},family={family},model={model},stepping={stepping}");
+            }
+            for feature in cpu.all().into_iter().chain(cpu.kvm_features()) {
                 value.extend([",", feature, "=on"]);
             }
             value
@@ -159,6 +157,15 @@ pub(super) fn argument(cpu: Option<&Cpu>, accelerator: Accelerator) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn kvm_guests_get_the_real_family_and_paravirtual_features() {
+        let response = json!({"vendor": "AuthenticAMD", "family": 23, "model": 49, "stepping": 0,
+            "kvm-pv-unhalt": true, "kvm-pv-ipi": false});
+        let cpu = Cpu { kvm: parse_kvm(&response), ..parse_features(&response) };
+        let value = argument(Some(&cpu), Accelerator::Kvm);
+        assert!(value.ends_with(",family=23,model=49,stepping=0,kvm-pv-unhalt=on"), "{value}");
+    }
 
     #[test]
     fn cpu_argument_lists_each_feature() {

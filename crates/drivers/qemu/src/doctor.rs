@@ -1,9 +1,10 @@
 //! Checks whether this host can run guests, and suggests a fix for each problem.
 //!
 //! This module probes programs, ports and files; `checks` evaluates the results and is pure.
-//! Neither prints or changes anything.
+//! `test_vm` boots a guest in a temporary directory. None of them prints anything.
 
 mod checks;
+mod test_vm;
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -26,6 +27,8 @@ pub struct Config {
     /// A path, or a name that is looked up in `PATH`.
     pub qemu: PathBuf,
     pub qemu_img: PathBuf,
+    /// Whether guests run as dedicated users if this process is root.
+    pub own_users: bool,
     /// The directory need not exist yet.
     pub data_dir: PathBuf,
     /// Addresses that the daemon will listen on. Omit those it has already bound.
@@ -57,13 +60,15 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs all checks and returns the findings in display order.
 pub async fn examine(config: &Config) -> Vec<Finding> {
-    let (qemu, qemu_img) = tokio::join!(version(&config.qemu), version(&config.qemu_img));
+    let binary = crate::probe::find_binary(&config.qemu);
+    let (qemu, qemu_img) = tokio::join!(version(&binary), version(&config.qemu_img));
+    let test_vm = if qemu.is_some() { Some(test_vm::boot(config, false).await) } else { None };
     let root = rustix::process::geteuid().is_root();
     let mut findings = vec![
         checks::qemu(qemu.as_deref(), qemu_img.as_deref()),
         checks::qemu_img(qemu_img.as_deref()),
         checks::firmware(uefi()),
-        checks::tpm(version(Path::new("swtpm")).await.is_some()),
+        tpm(config, matches!(test_vm, Some(Ok(_)))).await,
         checks::acceleration(hardware::accelerator(), root),
         checks::memory(Hardware::probe().memory),
     ];
@@ -78,7 +83,20 @@ pub async fn examine(config: &Config) -> Vec<Finding> {
         root,
     ));
     findings.push(checks::kernel(&rustix::system::uname().release().to_string_lossy()));
+    findings.extend(test_vm.map(checks::test_vm));
     findings
+}
+
+/// If guests start at all, checks that one with a TPM does.
+async fn tpm(config: &Config, guests_start: bool) -> Finding {
+    let installed = version(Path::new("swtpm")).await.is_some();
+    if installed
+        && guests_start
+        && let Err(error) = test_vm::boot(config, true).await
+    {
+        return checks::broken_tpm(&error, crate::tpm::apparmor_advice(&config.data_dir));
+    }
+    checks::tpm(installed)
 }
 
 /// First line of a program's `--version`.

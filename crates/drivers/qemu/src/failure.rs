@@ -31,7 +31,8 @@ pub(super) fn exit_reason(exit_status: Option<&str>, output: &str) -> String {
 fn last_line(output: &str) -> Option<&str> {
     let is_qemu_output = |line: &&str| !line.is_empty() && !line.starts_with(super::LOG_MARK);
     let line = output.lines().rev().map(str::trim).find(is_qemu_output)?;
-    let text = line.split_once("qemu-system").and_then(|(_, rest)| rest.split_once(": "));
+    let program = line.split_once("qemu-system").or_else(|| line.split_once("qemu-kvm"));
+    let text = program.and_then(|(_, rest)| rest.split_once(": "));
     Some(text.map_or(line, |(_, text)| text))
 }
 
@@ -52,10 +53,7 @@ fn known_error(line: &str) -> Option<Error> {
         );
     }
     if line.contains("Failed to get") && line.contains("lock") {
-        return Some(
-            Error::conflict("a disk of the VM is in use by another process")
-                .hint("stop the other process that has the disk open"),
-        );
+        return Some(novacron_driver::disk_locked());
     }
     if line.contains("Cannot allocate memory") || line.contains("cannot set up guest memory") {
         return Some(

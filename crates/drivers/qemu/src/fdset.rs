@@ -40,7 +40,8 @@ impl Guest {
             for part in ["/file", "/backing/file"] {
                 let Some(file) = block.pointer_mut(part) else { continue };
                 let path = PathBuf::from(file["filename"].as_str().unwrap_or_default());
-                self.pass_file(&path, file["read-only"] != true).await?;
+                let flags = if file["cache"]["direct"] == true { libc::O_DIRECT } else { 0 };
+                self.pass_file(&path, file["read-only"] != true, flags).await?;
                 fdset_ids.push(set(&path));
                 file["filename"] = alias(&path).into();
             }
@@ -62,8 +63,13 @@ impl Guest {
         }
     }
 
-    async fn pass_file(&self, path: &Path, writes: bool) -> Result<()> {
-        let file = tokio::fs::File::options().read(true).write(writes).open(path).await;
+    async fn pass_file(&self, path: &Path, writes: bool, flags: i32) -> Result<()> {
+        let file = tokio::fs::File::options()
+            .read(true)
+            .write(writes)
+            .custom_flags(flags)
+            .open(path)
+            .await;
         let file: File = file.map_err(|error| io_failed("open", path, &error))?.into_std().await;
         let qmp = self.qmp().await?;
         let added = qmp.call_with_fd("add-fd", json!({"fdset-id": set(path)}), file.as_fd()).await;

@@ -87,7 +87,8 @@ impl Guest {
             return Ok(node);
         }
         let node = format!("plug-{}", drive.serial);
-        self.add_block(command::disk_block(&node, drive)?).await?;
+        let io = super::disk_io::DiskIo::for_drive(drive);
+        self.add_block(io.apply(command::disk_block(&node, drive)?)).await?;
         Ok(node)
     }
 

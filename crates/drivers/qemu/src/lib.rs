@@ -8,7 +8,8 @@
 //!        └── <data>/run/<uid>/      └──── pidfd ────────────────┘
 //! ```
 //!
-//! * `run_dir`, `log`: files on disk; `command`, `cpu`, `spawn`, `user`, `cgroup`: starting QEMU.
+//! * `run_dir`, `log`: files on disk; `probe`, `platform`: what a QEMU binary or process has.
+//! * `command`, `cpu`, `disk_io`, `spawn`, `user`, `cgroup`: starting QEMU.
 //! * `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it exited.
 //! * `vm_state`, `tpm`: VM state that persists across starts, and the TPM emulator.
 //! * `serial`, `vnc`, `agent` (`qga`), `snapshots`, `resize`, `hotplug` (`fdset`), `freeze`,
@@ -27,6 +28,7 @@ mod cgroup;
 mod command;
 mod control;
 mod cpu;
+mod disk_io;
 pub mod doctor;
 mod failure;
 mod fdset;
@@ -38,7 +40,9 @@ mod metrics;
 mod migration;
 mod mirror;
 mod oob_monitor;
+mod platform;
 mod post_copy;
+mod probe;
 mod qga;
 mod qmp;
 mod resize;
@@ -60,6 +64,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use novacron_model::compute::vm::Platform;
 use novacron_model::{Error, Result};
 use serde_json::Value;
 use tokio::sync::broadcast;
@@ -159,6 +164,7 @@ pub struct QemuHypervisor {
 struct Shared {
     config: QemuConfig,
     accelerator: Accelerator,
+    features: probe::QemuFeatures,
     /// See [`user`].
     own_users: bool,
     /// `<data>/run`.
@@ -180,20 +186,21 @@ struct Shared {
 impl QemuHypervisor {
     /// Finds QEMU, detects the accelerator and queries the available CPU features. The only
     /// background task it starts trims logs.
-    pub async fn new(config: QemuConfig) -> Result<Self> {
+    pub async fn new(mut config: QemuConfig) -> Result<Self> {
         if config.data_dir.to_str().is_none_or(|_| !config.data_dir.is_absolute()) {
             return Err(Error::invalid(
                 "data_dir",
                 format!("{} is not absolute, or not UTF-8", config.data_dir.display()),
             ));
         }
+        config.binary = probe::find_binary(&config.binary);
         let version = start::version(&config.binary).await?;
         let (detected, detection_reason) = hardware::accelerator();
         let (accelerator, reason) = match config.accelerator {
             Some(wanted) if wanted != detected => (wanted, "set in the configuration".to_owned()),
             _ => (detected, detection_reason),
         };
-        let cpu = cpu::query_features(&config.binary, accelerator, &config.cpu_without).await;
+        let (features, cpu) = probe::query(&config.binary, accelerator, &config.cpu_without).await;
         let runs = config.data_dir.join("run");
         std::fs::create_dir_all(&runs).map_err(|error| io_failed("create", &runs, &error))?;
         let root = rustix::process::geteuid().is_root();
@@ -201,6 +208,7 @@ impl QemuHypervisor {
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
             accelerator,
+            features,
             own_users: root && as_root.is_none(),
             cgroups: Cgroups::probe(),
             links: open_links()?,
@@ -224,8 +232,12 @@ impl QemuHypervisor {
             reason,
             max_cpus: CPUS_MAX,
             optional: CAPABILITIES.into_iter().chain(bridges).chain(post_copy).collect(),
-            lacks: vm_state::missing().chain((!tpm::is_installed()).then_some("tpm")).collect(),
+            lacks: vm_state::missing()
+                .chain((!tpm::is_installed()).then_some("tpm"))
+                .chain(shared.features.lacks.iter().copied())
+                .collect(),
             cpu: cpu.as_ref().ok().cloned(),
+            machine_types: shared.features.machine_types.clone(),
         };
         Ok(Self { shared, capabilities, cpu_unknown: cpu.err(), as_root, _stop: stop.drop_guard() })
     }
@@ -300,6 +312,10 @@ impl Hypervisor for QemuHypervisor {
         }
         let reason = self.shared.exit_reason(handle.uid, handle.boot_id == hardware::boot_id());
         Ok(Observed::absent(reason))
+    }
+
+    async fn platform(&self, handle: &Handle) -> Result<Option<Platform>> {
+        self.guest(handle)?.platform().await.map(Some)
     }
 
     async fn find(&self, uid: Uuid) -> Result<Option<Handle>> {

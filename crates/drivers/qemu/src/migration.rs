@@ -264,7 +264,13 @@ impl Guest {
             ("postcopy-preempt", method.post_copy),
         ];
         let to_json = |(name, on): &(&str, bool)| json!({"capability": name, "state": on});
-        let capabilities: Vec<Value> = own.iter().chain(more).map(to_json).collect();
+        let mut capabilities: Vec<Value> = own.iter().chain(more).map(to_json).collect();
+        // QEMU before 7.1 has no preemption. Admission ensures that both sides agree on it.
+        let known = self.call("query-migrate-capabilities", Value::Null).await?;
+        let is_preempt = |entry: &Value| entry["capability"] == "postcopy-preempt";
+        if !known.as_array().is_some_and(|known| known.iter().any(is_preempt)) {
+            capabilities.retain(|entry| !is_preempt(entry));
+        }
         self.call("migrate-set-capabilities", json!({"capabilities": capabilities})).await?;
         parameters["multifd-channels"] = method.channels.max(1).into();
         parameters["multifd-compression"] = if method.compressed { "zstd" } else { "none" }.into();

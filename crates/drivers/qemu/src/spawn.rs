@@ -4,11 +4,13 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use rustix::fs::{Mode, OFlags, RawDir};
 use rustix::io::FdFlags;
 use rustix::process::{Resource, Rlimit};
 use rustix::thread::CpuSet;
@@ -82,10 +84,43 @@ pub(super) fn close_all_at_exec() -> io::Result<()> {
     let flags = libc::CLOSE_RANGE_CLOEXEC.cast_signed();
     // SAFETY: the arguments are plain integers; nothing is closed before exec.
     let done = unsafe { libc::close_range(3, libc::c_uint::MAX, flags) };
-    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    // Linux before 5.11 does not know the flag, and a container's seccomp policy may deny the call.
+    if done == 0 { Ok(()) } else { close_listed_at_exec() }
+}
+
+/// The same, one descriptor at a time. Does not allocate.
+fn close_listed_at_exec() -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let listing = rustix::fs::open(c"/proc/self/fd", flags, Mode::empty())?;
+    let mut buffer = [MaybeUninit::uninit(); 2048];
+    let mut entries = RawDir::new(&listing, &mut buffer);
+    while let Some(entry) = entries.next() {
+        let fd = entry?.file_name().to_str().ok().and_then(|name| name.parse::<RawFd>().ok());
+        if let Some(fd) = fd.filter(|fd| *fd > 2) {
+            rustix::io::fcntl_setfd(borrow(fd), FdFlags::CLOEXEC)?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn borrow<'a>(fd: RawFd) -> BorrowedFd<'a> {
     // SAFETY: the descriptors' owners live until the child has been spawned.
     unsafe { BorrowedFd::borrow_raw(fd) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inherited_descriptors_are_closed_without_close_range() {
+        let file = File::open("/dev/null").unwrap();
+        rustix::io::fcntl_setfd(&file, FdFlags::empty()).unwrap();
+        let mut test = Command::new("test");
+        test.arg("-e").arg(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        assert!(test.status().unwrap().success());
+        // SAFETY: the function only makes system calls.
+        unsafe { test.pre_exec(close_listed_at_exec) };
+        assert!(!test.status().unwrap().success());
+    }
 }

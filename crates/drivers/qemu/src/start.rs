@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use novacron_model::{Error, Result};
 
+use super::disk_io::DiskIo;
 use super::run_dir::{AGENT, QMP, RunDir, SERIAL, io_failed};
 use super::spawn::Launch;
 use super::vm_state::VmStateDir;
@@ -96,13 +97,17 @@ impl Shared {
         serial_log.prepare().map_err(in_run)?;
         let state_dir = VmStateDir::new(&self.config.data_dir, machine.uid);
         let firmware = state_dir.firmware(machine.firmware)?;
-        let tpm = if machine.tpm { Some(tpm::start(&state_dir.tpm()?)?) } else { None };
+        let (tpm, swtpm) = machine.tpm.then(tpm::sockets).transpose()?.unzip();
         let context = command::LaunchContext {
             accelerator: self.accelerator,
             user,
             firmware,
             tpm: tpm.as_ref().map(AsRawFd::as_raw_fd),
             taps: &taps,
+            backends: command::Backends {
+                no_json_netdev: self.features.no_json_netdev,
+                disks: machine.drives.iter().map(DiskIo::for_drive).collect(),
+            },
             pid_file: &run.pid_file(),
             serial_log: serial_log.live_path(),
             qmp,
@@ -115,6 +120,9 @@ impl Shared {
         let now = jiff::Timestamp::now();
         // A full log must not prevent the start.
         let _ = writeln!(log, "{LOG_MARK}{now:.0} epoch {}: {}", machine.epoch, args.join(" "));
+        if let Some(socket) = swtpm {
+            tpm::start(&state_dir.tpm()?, &socket, log.try_clone().map_err(in_run)?)?;
+        }
         run.write_epoch(machine.epoch)?;
         let launch = Launch {
             binary: &self.config.binary,
@@ -140,7 +148,8 @@ impl Shared {
         if let Err(error) = run.clear() {
             return error;
         }
-        failure::start_error(&machine.name, ended.as_deref(), &output)
+        tpm::start_error(&output, &self.config.data_dir)
+            .unwrap_or_else(|| failure::start_error(&machine.name, ended.as_deref(), &output))
     }
 }
 

@@ -25,15 +25,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Whether swtpm is installed on this host.
 pub(super) fn is_installed() -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|directory| directory.join(PROGRAM).is_file())
+    super::probe::is_in_path(PROGRAM)
 }
 
-/// Starts swtpm on the directory `state`, which no other process may be using. Returns the socket
-/// for QEMU.
-pub(super) fn start(state: &Path) -> Result<OwnedFd> {
+/// The connected sockets of QEMU and of swtpm.
+pub(super) fn sockets() -> Result<(OwnedFd, OwnedFd)> {
     let pair = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None);
-    let (local, remote) = pair.map_err(|error| failed(&error.into()))?;
+    pair.map_err(|error| failed(&error.into()))
+}
+
+/// Starts swtpm on the directory `state`, which no other process may be using. It serves the socket
+/// `remote` and writes its errors to `log`.
+pub(super) fn start(state: &Path, remote: &OwnedFd, log: fs::File) -> Result<()> {
     let remote_fd = remote.as_raw_fd();
     let state = state.display();
     let mut command = Command::new(PROGRAM);
@@ -41,11 +44,10 @@ pub(super) fn start(state: &Path) -> Result<OwnedFd> {
         .args(["socket", "--tpm2", "--terminate"])
         .args(["--tpmstate", &format!("dir={state},mode=0600")])
         .args(["--ctrl", &format!("type=unixio,clientfd={remote_fd}")])
-        .args(["--log", &format!("file={state}/log,level=1,truncate")])
         .current_dir("/")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .stderr(Stdio::null());
+        .stderr(log);
     // SAFETY: the closure only makes system calls, as required between fork and exec; the
     // descriptor stays open until `spawn` returns.
     unsafe {
@@ -62,7 +64,28 @@ pub(super) fn start(state: &Path) -> Result<OwnedFd> {
         .name("tpm".to_owned())
         .spawn(move || child.wait())
         .map_err(|error| failed(&error))?;
-    Ok(local)
+    Ok(())
+}
+
+/// The error for a failed start whose `output` shows that swtpm was the cause.
+pub(super) fn start_error(output: &str, data_dir: &Path) -> Option<Error> {
+    let mut messages = output.lines().filter_map(|line| line.strip_prefix("swtpm: "));
+    // swtpm also reports that a QEMU that failed for another reason has gone.
+    let cause = messages.find(|message| !message.contains("disconnected"))?;
+    let error = Error::unavailable(format!("the TPM emulator failed: {cause}"));
+    if !cause.contains("Permission denied") {
+        return Some(error.hint("see the VM's qemu log"));
+    }
+    Some(error.hint(apparmor_advice(data_dir)))
+}
+
+/// How to extend Ubuntu's profile, which confines swtpm to libvirt's directories and sockets.
+pub(super) fn apparmor_advice(data_dir: &Path) -> String {
+    format!(
+        "if AppArmor confines swtpm, add the lines `\"{}/**\" rwk,` and `unix type=stream,` to \
+         /etc/apparmor.d/local/usr.bin.swtpm and run `systemctl reload apparmor`",
+        data_dir.display()
+    )
 }
 
 /// Ensures that no process uses this state directory. swtpm exits shortly after its guest, but not
@@ -110,4 +133,19 @@ fn failed(error: &io::Error) -> Error {
             .hint("install it on the node (apt install swtpm), or remove the TPM from the VM");
     }
     Error::unavailable(format!("the TPM emulator cannot be started: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denied_state_directory_is_explained_with_the_rule_that_allows_it() {
+        let output = "swtpm: Could not open lockfile: Permission denied\n\
+            swtpm: Error: Could not initialize libtpms.\nqemu-kvm: tpm-emulator: CMD_INIT: 0x9\n";
+        let error = start_error(output, Path::new("/data")).unwrap();
+        assert!(error.message.ends_with("lockfile: Permission denied"), "{error}");
+        assert!(format!("{error:?}").contains("/data/**"), "{error:?}");
+        assert!(start_error("swtpm: Data client disconnected\n", Path::new("/data")).is_none());
+    }
 }

@@ -77,6 +77,7 @@ impl SimHypervisor {
             optional,
             lacks: Vec::new(),
             cpu: Some(world.cpu()),
+            machine_types: Vec::new(),
         };
         // Thaw guests that an earlier daemon left frozen.
         world.thaw_all();

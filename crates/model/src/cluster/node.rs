@@ -338,10 +338,14 @@ pub struct HypervisorReport {
     /// Optional capabilities: `control`, `serial`, `screen`, `guest_agent`, `snapshots`, `bridges`,
     /// `affinity`.
     pub powers: Vec<String>,
-    /// Features unavailable because host software is missing: `uefi`, `uefi_secure`, `tpm`.
+    /// Features unavailable because host software is missing: `uefi`, `uefi_secure`, `tpm`,
+    /// `pvpanic_pci`, `zstd`, `post_copy_preempt`.
     #[serde(default)]
     pub lacks: Vec<String>,
     /// The most capable guest CPU on this node; absent if the hypervisor does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Cpu>,
+    /// The versioned machine types that guests can have, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machine_types: Vec<String>,
 }

@@ -37,11 +37,12 @@ pub mod hardware;
 pub mod live;
 pub mod migration;
 pub mod numa;
+pub mod platform;
 pub mod runtime;
 pub mod schedule;
 
 pub use cloud_init::CloudInit;
-pub use cpu::{Cpu, CpuModel};
+pub use cpu::{Cpu, CpuModel, KvmCpu};
 pub use device::{Disk, Nic, PortForward, Protocol};
 pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
 pub use live::{LiveChange, StartedChange};
@@ -50,6 +51,7 @@ pub use migration::{
     MigrationSide, MigrationStats, MigrationStep, SideState,
 };
 pub use numa::{CellShare, NumaPolicy};
+pub use platform::Platform;
 pub use runtime::{
     CompletedRequests, Exit, ExitCause, Failure, GuestAgent, NicState, RefusedChange, Runtime,
 };

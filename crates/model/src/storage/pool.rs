@@ -57,7 +57,8 @@ impl Kind for Pool {
             Some(_) if status.nodes.iter().any(works) => PoolState::Ready,
             Some(_) => PoolState::Failed,
         };
-        status.reason = failed;
+        let no_ha = status.ha_problem().filter(|_| spec.shared);
+        status.reason = failed.or(no_ha.map(|problem| format!("VMs cannot fail over: {problem}")));
     }
 }
 
@@ -117,6 +118,14 @@ pub struct PoolInitializer {
 }
 
 impl PoolStatus {
+    /// Why VMs with disks in this pool cannot fail over, if a node has mounted it unsuitably.
+    pub fn ha_problem(&self) -> Option<String> {
+        self.nodes.iter().find_map(|entry| {
+            let problem = entry.usage.mount.as_ref()?.ha_problem.as_ref()?;
+            Some(format!("on node \"{}\" {problem}", entry.node))
+        })
+    }
+
     /// The usage reported by a node.
     pub fn on(&self, node: &str) -> Option<&PoolUsage> {
         self.nodes.iter().find(|entry| entry.node.as_str() == node).map(|entry| &entry.usage)
@@ -148,6 +157,19 @@ pub struct PoolUsage {
     pub free: Bytes,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The mount that holds the pool on a node; absent in the total over all nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mount: Option<PoolMount>,
+}
+
+/// The mounted file system that holds a pool's directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PoolMount {
+    /// Its type, such as `ext4` or `nfs4`.
+    pub filesystem: String,
+    /// Why VMs with disks on this mount cannot fail over, and how to fix that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ha_problem: Option<String>,
 }
 
 impl PoolUsage {
@@ -173,6 +195,7 @@ impl PoolUsage {
             total: Bytes(counted.iter().map(|node| node.usage.total.0).sum()),
             free: Bytes(counted.iter().map(|node| node.usage.free.0).sum()),
             error: failed,
+            mount: None,
         }
     }
 }
@@ -187,6 +210,7 @@ mod tests {
             total: Bytes(100),
             free: Bytes(free),
             error: error.map(str::to_owned),
+            mount: None,
         };
         PoolNode { node: Name::new(node).unwrap(), usage }
     }
@@ -212,6 +236,16 @@ mod tests {
         let usage = status.usage.unwrap();
         assert_eq!((usage.total, usage.free), (Bytes(200), Bytes(40)));
         assert_eq!(usage.path, "/srv/pool");
+    }
+
+    #[test]
+    fn a_shared_pool_on_an_unsuitable_mount_is_ready_and_says_so() {
+        let mut node = on("b", 30, None);
+        let ha_problem = Some("it is old".to_owned());
+        node.usage.mount = Some(PoolMount { filesystem: "nfs".to_owned(), ha_problem });
+        let status = of(&PoolSpec { shared: true, ..PoolSpec::default() }, vec![node]);
+        assert_eq!(status.state, PoolState::Ready);
+        assert_eq!(status.reason.unwrap(), "VMs cannot fail over: on node \"b\" it is old");
     }
 
     #[test]

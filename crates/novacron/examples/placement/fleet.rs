@@ -58,6 +58,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
         powers: vec!["snapshots".to_owned()],
         lacks: Vec::new(),
         cpu: None,
+        machine_types: Vec::new(),
     };
     NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -263,7 +263,12 @@ impl Pool for SimPool {
         }
         let used: u64 = self.all.lock().volumes.values().map(|size| size.0 / 10).sum();
         let free = Bytes(TOTAL.0.saturating_sub(used));
-        Ok(PoolUsage { path: self.path.display().to_string(), total: TOTAL, free, error: None })
+        Ok(PoolUsage {
+            path: self.path.display().to_string(),
+            total: TOTAL,
+            free,
+            ..PoolUsage::default()
+        })
     }
 
     async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()> {

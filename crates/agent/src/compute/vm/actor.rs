@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use novacron_driver::Handle;
 use novacron_model::compute::vm::migration::SWITCH;
-use novacron_model::compute::vm::{Cpu, LiveChange, Runtime, VmState};
+use novacron_model::compute::vm::{Cpu, LiveChange, Platform, Runtime, VmState};
 use novacron_model::task::step;
 use novacron_model::{Error, Name, Object, Result, Vm, key};
 use novacron_store::{CommitError, Precondition, Snapshot, object};
@@ -23,7 +23,7 @@ use super::outcome;
 use super::view::{
     ActorState, Decision, Disks, Effect, Guest, GuestLease, Nic, SnapshotWork, Step, Unready, View,
 };
-use super::{bridges, cpu, initial_runtime, lease};
+use super::{bridges, cpu, initial_runtime, lease, platform};
 use crate::actors::ActorSlot;
 use crate::assignments;
 use crate::cluster::lease::LeaseState;
@@ -62,6 +62,7 @@ struct Observations {
     unready: Vec<Unready>,
     snapshots: Vec<SnapshotWork>,
     cpu: Option<Cpu>,
+    platform: Option<Platform>,
     nics: Vec<Nic>,
     lease: GuestLease,
     lease_expired: bool,
@@ -237,12 +238,22 @@ impl Actor {
         };
         let starts = is_local && guest.is_none();
         let cpu = if starts { cpu::baseline(&self.node, state, vm) } else { None };
+        let platform = starts.then(|| platform::for_new_guest(&self.node, state)).flatten();
+        if let Some(guest) = &guest
+            && is_local
+            && vm.status.migration.is_none()
+            && !self.local_state.platform_read
+        {
+            self.local_state.platform_read =
+                platform::record(&self.node, guest, &mut self.runtime).await;
+        }
         Ok(Observations {
             guest,
             exit_message,
             unready,
             snapshots,
             cpu,
+            platform,
             nics,
             lease,
             lease_expired,
@@ -267,6 +278,7 @@ impl Actor {
             unready: &observations.unready,
             snapshots: &observations.snapshots,
             cpu: observations.cpu.as_ref(),
+            platform: observations.platform.as_ref(),
             nics: &observations.nics,
             hold: None,
             lease: observations.lease,

@@ -1,6 +1,7 @@
 //! Chooses the CPU model that a guest starts with on this node.
 
 use novacron_model::cluster::member::MemberRole;
+use novacron_model::cluster::node::HypervisorReport;
 use novacron_model::compute::vm::{Cpu, CpuModel};
 use novacron_model::{Member, Node as NodeKind, Object, Vm};
 use novacron_store::{Snapshot, object};
@@ -12,12 +13,19 @@ use crate::node::Node;
 pub(super) fn baseline(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Option<Cpu> {
     let local = node.config.hypervisor.capabilities();
     let own = local.cpu.as_ref().filter(|_| vm.spec.cpu_model == CpuModel::Baseline)?;
+    let peers = peers(node, state);
+    Some(own.in_common(peers.iter().filter_map(|remote| remote.cpu.as_ref())))
+}
+
+/// The hypervisors in the cluster that this node's guests could migrate to.
+pub(super) fn peers(node: &Node, state: &Snapshot) -> Vec<HypervisorReport> {
+    let local = node.config.hypervisor.capabilities();
     let nodes = object::list::<NodeKind>(state, None);
-    let reports = nodes.iter().filter(|node| takes_vms(state, node));
-    let drivers = reports.flat_map(|node| node.status.report.iter().flat_map(|it| &it.hypervisors));
-    let compatible = drivers
-        .filter(|remote| remote.driver == local.driver && remote.accelerator == local.accelerator);
-    Some(own.in_common(compatible.filter_map(|remote| remote.cpu.as_ref())))
+    let reports = nodes.into_iter().filter(|node| takes_vms(state, node));
+    let drivers = reports.filter_map(|node| node.status.report).flat_map(|it| it.hypervisors);
+    drivers
+        .filter(|remote| remote.driver == local.driver && remote.accelerator == local.accelerator)
+        .collect()
 }
 
 fn takes_vms(state: &Snapshot, node: &Object<NodeKind>) -> bool {

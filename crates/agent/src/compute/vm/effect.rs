@@ -122,6 +122,7 @@ async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
     let state = &node.store.snapshot();
     let machine = machine::build(node, state, key, vm, paused || lease.needed).await?;
     let machine = Machine { cpu: machine::cpu(runtime), ..machine };
+    let machine = Machine { platform: super::platform::recorded(runtime), ..machine };
     for bridge in machine.nics.iter().filter_map(|nic| nic.bridge.as_deref()) {
         bridges::check(node, bridge).await?;
     }
@@ -249,6 +250,7 @@ mod tests {
             epoch: 1,
             cpus: 1,
             cpu: None,
+            platform: None,
             memory: Bytes::mib(16),
             cells: Vec::new(),
             affinity: None,

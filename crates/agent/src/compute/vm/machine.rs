@@ -100,6 +100,7 @@ pub(crate) async fn build(
         epoch: placement.epoch,
         cpus: vm.spec.cpus,
         cpu: None,
+        platform: None,
         memory: vm.spec.memory,
         cells: affinity::cells(&node.config.host.cells, vm),
         affinity: affinity::for_new_guest(node, state, vm),
@@ -188,6 +189,8 @@ pub(super) async fn drive(
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     let format = volume.spec.format;
     let backing = backing(node, state, key, &volume.spec).await?;
+    let stored_pool = object::get::<novacron_model::Pool>(state, None, volume.spec.pool.as_str())?;
+    let shared = stored_pool.is_some_and(|pool| pool.spec.shared);
     Ok(Drive {
         serial: disk.name.as_str().chars().take(20).collect(),
         bus: disk.bus.unwrap_or_else(|| vm.spec.preset.disk_bus()),
@@ -196,6 +199,7 @@ pub(super) async fn drive(
         format,
         backing: backing.map(|disk| (disk.path, disk.format)),
         limits: volume.spec.limits.unwrap_or_default(),
+        shared,
     })
 }
 

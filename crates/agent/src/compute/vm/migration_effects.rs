@@ -33,7 +33,8 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
         bridges::check(node, bridge).await?;
     }
     let cpu = vm.status.runtime.as_ref().and_then(machine::cpu);
-    let machine = Machine { cpu, incoming: true, ..machine };
+    let platform = super::platform::for_incoming(node, state, vm);
+    let machine = Machine { cpu, platform, incoming: true, ..machine };
     claim::check(node, state, key, &incoming).await?;
     let handle = node.config.hypervisor.ensure(&machine).await?;
     if lease.needed {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use novacron_model::Error;
 use novacron_model::compute::vm::{
-    Exit, ExitCause, Hardware, RestartPolicy, Run, Runtime, VmState,
+    Exit, ExitCause, Ha, Hardware, RestartPolicy, Run, Runtime, VmState,
 };
+use novacron_model::{Code, Error};
 
 use super::decide::{end_run, enter};
 use super::policy::{self, Consequence};
@@ -180,12 +180,23 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
             runtime.epoch = view.vm.status.placement.as_ref().map_or(0, |it| it.epoch);
             runtime.failure = None;
             let cpu = view.cpu.cloned();
-            runtime.hardware = Some(Hardware { cpu, ..view.vm.spec.hardware() });
+            let platform = view.platform.cloned();
+            runtime.hardware = Some(Hardware { cpu, platform, ..view.vm.spec.hardware() });
             runtime.done.restart = view.vm.status.orders.restart;
             let paused = view.vm.spec.run == Run::Paused;
             Decision { runtime, then: Step::Do(Effect::Start { paused }) }
         }
     }
+}
+
+/// Whether the start may have failed because the VM's previous node still holds its disks. A file
+/// server releases a dead node's locks only when that node's lease with it expires, and until then
+/// it may also delay the call that opens a disk.
+fn awaits_lock(view: &View<'_>, error: &Error) -> bool {
+    let has_moved = view.vm.status.placement.as_ref().is_some_and(|placement| placement.epoch > 1);
+    let is_locked = error.message == novacron_driver::disk_locked().message;
+    is_locked && has_moved
+        || view.vm.spec.ha == Ha::Restart && (is_locked || error.code == Code::Timeout)
 }
 
 /// The runtime status after a failed start.
@@ -199,6 +210,9 @@ pub fn start_failed(view: &View<'_>, error: &Error) -> Runtime {
     runtime.observed_generation = generation;
     runtime.retry_at =
         match policy::after_exit(view.vm.spec.restart, ExitCause::Crash, runtime.restarts) {
+            _ if awaits_lock(view, error) => {
+                Some(view.now.plus(policy::lock_retry(runtime.restarts)))
+            }
             Consequence::Retry(delay) => Some(view.now.plus(delay)),
             _ => None,
         };

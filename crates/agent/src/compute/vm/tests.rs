@@ -57,6 +57,7 @@ impl Fixture {
             unready: &self.unready,
             snapshots: &self.snapshots,
             cpu: None,
+            platform: None,
             nics: &self.nics,
             hold: self.hold.as_ref(),
             lease: self.lease,
@@ -403,6 +404,20 @@ fn failed_start_is_reported_and_retried() {
     assert_eq!((runtime.state, runtime.observed_generation), (VmState::Failed, 1));
     assert_eq!(runtime.reason.as_deref(), Some("port 8080 on 127.0.0.1 is in use on the host"));
     assert_eq!(Fixture { runtime, ..fixture }.step(), wait(1));
+}
+
+#[test]
+fn a_disk_lock_is_awaited_after_failover_whatever_the_restart_policy() {
+    let mut fixture = new();
+    fixture.vm.spec.restart = RestartPolicy::Never;
+    fixture.vm.status.placement.as_mut().unwrap().epoch = 1;
+    let retry = |fixture: &Fixture| {
+        let (start, error) = (Effect::Start { paused: false }, novacron_driver::disk_locked());
+        after(&fixture.view(), &start, Some(&error)).0.retry_at
+    };
+    assert_eq!(retry(&fixture), None, "a VM that has never moved follows its policy");
+    fixture.vm.spec.ha = novacron_model::compute::vm::Ha::Restart;
+    assert_eq!(retry(&fixture), Some(Time(NOW.0 + 3000)));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use novacron_driver::NicLink;
 use novacron_driver::{Handle, Observed, Stop};
 use novacron_model::cluster::node::Hold;
-use novacron_model::compute::vm::{Cpu, LiveChange, MigrationSide, Runtime};
+use novacron_model::compute::vm::{Cpu, LiveChange, MigrationSide, Platform, Runtime};
 use novacron_model::{Error, Name, Object, Time, Vm};
 use uuid::Uuid;
 
@@ -32,6 +32,8 @@ pub struct View<'a> {
     pub snapshots: &'a [SnapshotWork],
     /// The CPU model that a guest would start with now; `None` for the host's own.
     pub cpu: Option<&'a Cpu>,
+    /// The machine type that a guest would start with now.
+    pub platform: Option<&'a Platform>,
     /// The live guest's NICs; empty if they could not be observed.
     pub nics: &'a [Nic],
     /// Set while all guests of the node must be shut down.
@@ -133,6 +135,8 @@ pub struct ActorState {
     pub woken: Option<StopRequestId>,
     /// The generation for which pause or resume was tried.
     pub tried: Option<u64>,
+    /// The live guest's machine type has been read from its process.
+    pub platform_read: bool,
     /// Why NICs could not be plugged in.
     pub unpluggable: Option<Unpluggable>,
     /// Refused hot-plug changes since the last successful one, by device.

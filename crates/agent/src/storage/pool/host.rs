@@ -99,7 +99,11 @@ impl Pool for Dir {
     async fn usage(&self) -> Result<PoolUsage> {
         let usage = self.pool.usage().await?;
         let path = self.pool.path().display().to_string();
-        Ok(PoolUsage { path, total: usage.total, free: usage.free, error: None })
+        let directory = self.pool.path().to_owned();
+        let mount =
+            tokio::task::spawn_blocking(move || novacron_host::mounts::containing(&directory));
+        let mount = mount.await.ok().flatten();
+        Ok(PoolUsage { path, total: usage.total, free: usage.free, error: None, mount })
     }
 
     async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()> {

@@ -31,6 +31,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Preset", |vm| text(&vm.spec.preset)),
     Column::detail("Firmware", firmware),
     Column::detail("CPU model", hardware::cpu),
+    Column::detail("Machine type", hardware::machine_type),
     Column::detail("TPM", tpm),
     Column::detail("Boot order", |vm| text(&vm.spec.boot)),
     Column::detail("Groups", |vm| text(&vm.spec.groups)),

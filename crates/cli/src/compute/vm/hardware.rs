@@ -82,6 +82,13 @@ pub fn cpu(vm: &Object<Vm>) -> String {
     }
 }
 
+/// The versioned machine type of a running guest.
+pub fn machine_type(vm: &Object<Vm>) -> String {
+    let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    let platform = hardware.and_then(|hardware| hardware.platform.as_ref());
+    platform.map(|platform| platform.machine_type.clone()).unwrap_or_default()
+}
+
 /// Formats the changes that wait for a restart, one per line; empty if there are none.
 pub fn format_pending(changes: &[Pending]) -> String {
     lines(changes.iter().map(|change| match &change.reason {

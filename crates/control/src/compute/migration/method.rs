@@ -5,7 +5,8 @@
 
 use novacron_model::compute::vm::migration::MigrationRates;
 use novacron_model::compute::vm::{Migration, MigrationMethod, MigrationMode, MigrationStep};
-use novacron_model::{Bytes, Time};
+use novacron_model::{Bytes, Node, Time};
+use novacron_store::{Snapshot, object};
 
 use super::forecast;
 
@@ -21,13 +22,22 @@ pub(crate) fn channels(cpus: u32) -> u32 {
     (cpus / CPUS_PER_CHANNEL).clamp(1, CHANNELS_MAX)
 }
 
-/// Chooses the method and the step after `prepare`: `undo` if the limits cannot be met.
+/// Whether the node does not report `feature` as missing from its hypervisor's build.
+pub(crate) fn hypervisor_has(state: &Snapshot, node: &str, feature: &str) -> bool {
+    let node = object::get::<Node>(state, None, node).ok().flatten();
+    let report = node.and_then(|node| node.status.report);
+    report.iter().flat_map(|report| &report.hypervisors).all(|driver| driver.has(feature))
+}
+
+/// Chooses the method and the step after `prepare`: `undo` if the limits cannot be met. `zstd`
+/// means that both nodes support compression.
 pub(super) fn choose_method(
     migration: &Migration,
     pace: Option<MigrationRates>,
+    zstd: bool,
     now: Time,
 ) -> Migration {
-    let planned = |post_copy| plan(migration, post_copy, pace, now);
+    let planned = |post_copy| plan(migration, post_copy, pace, zstd, now);
     let preferred = planned(migration.mode == MigrationMode::PostCopy);
     if preferred.failure.is_none() || migration.mode != MigrationMode::Auto {
         return preferred;
@@ -39,6 +49,7 @@ fn plan(
     migration: &Migration,
     post_copy: bool,
     pace: Option<MigrationRates>,
+    zstd: bool,
     now: Time,
 ) -> Migration {
     // QEMU supports multifd together with post-copy only since 10.1.
@@ -49,7 +60,8 @@ fn plan(
     let mut planned = Migration { step, method, ..migration.clone() };
     let Some(pace) = pace else { return planned };
     let memory_pace = forecast::memory_pace(migration, &pace);
-    planned.method.compressed = memory_pace.line.0 < COMPRESSION_RATE.0 * u64::from(channels);
+    planned.method.compressed =
+        zstd && memory_pace.line.0 < COMPRESSION_RATE.0 * u64::from(channels);
     planned.calm = forecast::needs_no_throttling(&memory_pace, migration.max_downtime_ms);
     planned.pause_ms = Some(forecast::target_downtime_ms(&memory_pace, migration.max_downtime_ms));
     planned.forecast = forecast::of(&planned, &pace);

@@ -28,11 +28,15 @@ pub(super) fn check(
         let Some(volume) = &disk.volume else { continue };
         let Some(pool) = pool_of(state, project, volume, created)? else { continue };
         let found = object::get::<Pool>(state, None, pool.as_str())?;
-        if found.is_some_and(|pool| !pool.spec.shared) {
+        if found.as_ref().is_some_and(|pool| !pool.spec.shared) {
             let message = format!(
                 "disk \"{}\" is on local pool \"{pool}\"; move it to a shared pool",
                 disk.name
             );
+            return Err(Error::conflict(message).at("spec.ha"));
+        }
+        if let Some(problem) = found.and_then(|pool| pool.status.ha_problem()) {
+            let message = format!("VMs in pool \"{pool}\" cannot fail over: {problem}");
             return Err(Error::conflict(message).at("spec.ha"));
         }
     }

@@ -7,6 +7,7 @@ use novacron_model::compute::vm::migration::{
     DEADLINE, DISKS_PER_SECOND, MAX_DOWNTIME_MS, Migration, MigrationMethod, MigrationMode,
     MigrationStep,
 };
+use novacron_model::compute::vm::platform::POST_COPY_PREEMPT;
 use novacron_model::compute::vm::{CellShare, Cpu, Firmware, NumaPolicy, Placement, Run, VmState};
 use novacron_model::request::MigrateRequest;
 use novacron_model::storage::snapshot::SnapshotState;
@@ -139,6 +140,11 @@ fn ineligible_nodes(
             Some("it has shut its guests down".to_owned())
         } else if live && mode == Some(MigrationMode::PostCopy) && !supports_post_copy(&node) {
             Some("it may not use userfaultfd, which a post-copy needs".to_owned())
+        } else if live
+            && mode == Some(MigrationMode::PostCopy)
+            && !same_post_copy(state, from, &node)
+        {
+            Some("a post-copy needs QEMU 7.1 or newer on both nodes, or on neither".to_owned())
         } else if live {
             source.as_ref().and_then(|source| incompatibility(vm, source, &node))
         } else {
@@ -152,6 +158,12 @@ fn ineligible_nodes(
 fn supports_post_copy(node: &Object<Node>) -> bool {
     let mut drivers = node.status.report.iter().flat_map(|report| &report.hypervisors);
     drivers.any(|driver| driver.powers.iter().any(|capability| capability == POST_COPY_CAPABILITY))
+}
+
+/// Whether both nodes use the same post-copy protocol.
+fn same_post_copy(state: &StateSnapshot, from: &Name, to: &Object<Node>) -> bool {
+    let preempts = |node: &str| migration::hypervisor_has(state, node, POST_COPY_PREEMPT);
+    preempts(from.as_str()) == preempts(to.name())
 }
 
 /// Why a guest running on `source` is incompatible with `node`, if it is.
@@ -171,16 +183,21 @@ fn incompatibility(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) 
         let (actual, source_accelerator) = (&to.accelerator, &from.accelerator);
         return Some(format!("its guests run on {actual}, this one on {source_accelerator}"));
     }
-    let actual =
-        vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref()?.cpu.as_ref());
-    if let Some(cpu) = actual {
+    let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    let platform = from.guest_platform(hardware.and_then(|hardware| hardware.platform.as_ref()));
+    if let Some(mismatch) = platform.and_then(|platform| platform.mismatch(to)) {
+        return Some(mismatch);
+    }
+    if let Some(cpu) = hardware.and_then(|hardware| hardware.cpu.as_ref()) {
         return cpu_mismatch(cpu, to.cpu.as_ref());
     }
     // Under TCG the guest CPU is emulated, so the host CPU model does not matter.
     let same = from.accelerator != "kvm" || source_report.cpu_model == target_report.cpu_model;
     let mismatch =
         || format!("its CPU model differs from the guest's ({})", target_report.cpu_model);
-    (!same || from.cpu != to.cpu).then(mismatch)
+    // Not every version reports the KVM part.
+    let features = |cpu: Option<&Cpu>| cpu.map(|cpu| Cpu { kvm: None, ..cpu.clone() });
+    (!same || features(from.cpu.as_ref()) != features(to.cpu.as_ref())).then(mismatch)
 }
 
 /// Describes the CPU vendor mismatch or the missing CPU features, if any.
@@ -244,8 +261,8 @@ struct MigrationLimits<'a> {
 }
 
 impl MigrationLimits<'_> {
-    fn mode(&self, to: &Object<Node>) -> MigrationMode {
-        let has_choice = self.live && supports_post_copy(to);
+    fn mode(&self, state: &StateSnapshot, from: &Name, to: &Object<Node>) -> MigrationMode {
+        let has_choice = self.live && supports_post_copy(to) && same_post_copy(state, from, to);
         if has_choice { self.body.mode.unwrap_or_default() } else { MigrationMode::PreCopy }
     }
 
@@ -285,6 +302,7 @@ fn start_migration(
     let disks = storage_migration::disks_to_move(state, &mut txn, project, vm, constraints, *live)?;
     migration::clear(&mut txn, state, &vm_key);
     let task = task::begin(request, &mut txn, Action::Migrate, &new, placement.epoch + 1)?;
+    let mode = limits.mode(state, &from, to);
     let migration = Migration {
         task,
         method: method(state, &from, to)?,
@@ -294,7 +312,7 @@ fn start_migration(
         began: request.now,
         max_downtime_ms: body.max_downtime_ms.unwrap_or(MAX_DOWNTIME_MS),
         deadline: limits.deadline(),
-        mode: limits.mode(to),
+        mode,
         bandwidth: body.bandwidth.filter(|_| *live),
         split: false,
         cpu: share.cpu,

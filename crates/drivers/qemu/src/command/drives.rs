@@ -20,7 +20,8 @@ const SATA_PORTS: usize = 6;
 impl Args {
     pub(super) fn drive(&mut self, index: usize, drive: &Drive) -> Result<()> {
         let node = format!("disk{index}");
-        self.json("-blockdev", disk_block(&node, drive)?);
+        let io = self.backends.disks.get(index).copied().unwrap_or_default();
+        self.json("-blockdev", io.apply(disk_block(&node, drive)?));
         self.disk_device(index, &node, drive);
         Ok(())
     }

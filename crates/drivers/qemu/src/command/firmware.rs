@@ -23,7 +23,8 @@ impl Args {
         files: Option<&FirmwareFiles>,
         tpm: Option<i32>,
     ) -> Result<()> {
-        let mut kind = "q35,usb=off".to_owned();
+        let name = machine.platform.as_ref().map_or("q35", |platform| &platform.machine_type);
+        let mut kind = format!("{},usb=off", super::escape_commas(name));
         if let Some(files) = files {
             self.flash("firmware", text(&files.code)?, true);
             self.flash("variables", text(&files.variables)?, false);

@@ -15,6 +15,7 @@ fn machine() -> Machine {
         epoch: 1,
         cpus: 2,
         cpu: None,
+        platform: None,
         memory: Bytes::mib(512),
         cells: Vec::new(),
         affinity: None,
@@ -40,6 +41,7 @@ fn drive(path: &str, backing: Option<(&str, DiskFormat)>) -> Drive {
         format: DiskFormat::Qcow2,
         backing: backing.map(|(path, format)| (path.into(), format)),
         limits: IoLimits::default(),
+        shared: false,
     }
 }
 
@@ -59,6 +61,7 @@ fn args_with(machine: &Machine, taps: &BTreeMap<usize, Tap>) -> Vec<String> {
         firmware: None,
         tpm: None,
         taps,
+        backends: Backends::default(),
     };
     let args = arguments(machine, &context).unwrap();
     args.into_iter().map(|arg| arg.into_string().unwrap()).collect()
@@ -67,6 +70,15 @@ fn args_with(machine: &Machine, taps: &BTreeMap<usize, Tap>) -> Vec<String> {
 fn json_of(args: &[String], option: &str) -> Vec<Value> {
     let pairs = args.windows(2).filter(|pair| pair[0] == option);
     pairs.filter_map(|pair| serde_json::from_str(&pair[1]).ok()).collect()
+}
+
+#[test]
+fn the_platform_selects_the_machine_type_and_the_panic_device() {
+    let machine_type = "pc-q35-rhel9.4.0".to_owned();
+    let platform = novacron_model::compute::vm::Platform { machine_type, pvpanic_pci: false };
+    let args = args(&Machine { platform: Some(platform), ..machine() });
+    assert!(args.contains(&"pc-q35-rhel9.4.0,usb=off".to_owned()), "{args:?}");
+    assert!(json_of(&args, "-device").contains(&json!({"driver": "pvpanic"})), "{args:?}");
 }
 
 #[test]
@@ -166,6 +178,7 @@ fn port_forwards_use_slirp_syntax() {
         firmware: None,
         tpm: None,
         taps: &BTreeMap::new(),
+        backends: Backends::default(),
     };
     let error = arguments(&machine, &context).unwrap_err();
     assert_eq!(error.code, novacron_model::Code::Unsupported);
@@ -215,6 +228,7 @@ fn secure_boot_protects_uefi_variables() {
         firmware: Some(files),
         tpm: Some(9),
         taps: &BTreeMap::new(),
+        backends: Backends::default(),
     };
     let args = arguments(&machine, &context).unwrap();
     let args: Vec<_> = args.into_iter().map(|arg| arg.into_string().unwrap()).collect();

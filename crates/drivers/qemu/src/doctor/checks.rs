@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use novacron_model::Error;
 use novacron_model::units::Bytes;
 
 use super::{Finding, Verdict};
@@ -66,6 +67,22 @@ pub fn tpm(found: bool) -> Finding {
         return ok(what, "swtpm is installed: VMs can have a TPM".to_owned());
     }
     warn(what, "swtpm is not installed: no VM can have a TPM", "apt install swtpm")
+}
+
+pub fn broken_tpm(error: &Error, advice: String) -> Finding {
+    warn("TPM", format!("a VM with a TPM does not start: {}", error.message), advice)
+}
+
+pub fn test_vm(booted: Result<String, Error>) -> Finding {
+    let what = "test VM";
+    match booted {
+        Ok(machine) => ok(what, format!("a guest booted with {machine}")),
+        Err(error) => fail(
+            what,
+            format!("no guest can run: {}", error.message),
+            "check that QEMU and its BIOS are completely installed, and the [qemu] settings",
+        ),
+    }
 }
 
 pub fn acceleration((accelerator, reason): (Accelerator, String), root: bool) -> Finding {

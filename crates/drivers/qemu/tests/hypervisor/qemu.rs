@@ -59,6 +59,7 @@ impl Qemu {
             epoch: 1,
             cpus: 1,
             cpu: None,
+            platform: None,
             memory: Bytes::mib(64),
             cells: Vec::new(),
             affinity: None,
@@ -95,6 +96,7 @@ pub fn boot_disk(path: &Path) -> Drive {
         format: DiskFormat::Qcow2,
         backing: None,
         limits: IoLimits::default(),
+        shared: false,
     }
 }
 

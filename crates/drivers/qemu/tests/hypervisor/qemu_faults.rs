@@ -416,7 +416,16 @@ async fn many_disks_of_all_kinds_start() {
         let backing = overlay.then(|| (image.clone(), DiskFormat::Raw));
         let (serial, bus, boot_index) = (format!("disk-{n}"), DiskBus::Virtio, n + 2);
         let limits = IoLimits::default();
-        machine.drives.push(Drive { serial, bus, boot_index, path, format, backing, limits });
+        machine.drives.push(Drive {
+            serial,
+            bus,
+            boot_index,
+            path,
+            format,
+            backing,
+            limits,
+            shared: false,
+        });
     }
     machine.cidata = Some(image);
     let handle = contract::start(&*driver, &machine).await;

@@ -149,6 +149,7 @@ async fn a_debian_disk_boots_by_the_firmware() {
             format: DiskFormat::Qcow2,
             backing: Some((image, DiskFormat::Qcow2)),
             limits: IoLimits::default(),
+            shared: false,
         }],
         nics: vec![NicPort {
             mac: [2, 0, 0, 0, 0, 1],

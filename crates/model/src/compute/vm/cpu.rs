@@ -29,6 +29,31 @@ pub struct Cpu {
     /// Features beyond the level, by their QEMU names, sorted.
     #[serde(default)]
     pub features: Vec<String>,
+    /// Absent under emulation, and if a node does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kvm: Option<KvmCpu>,
+}
+
+/// The identity of a real CPU, and the features that only KVM provides. Kernels select mitigations
+/// by family and model, and libraries select optimized code.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct KvmCpu {
+    pub family: u32,
+    pub model: u32,
+    pub stepping: u32,
+    /// Paravirtual features by their QEMU names, sorted.
+    #[serde(default)]
+    pub features: Vec<String>,
+}
+
+impl KvmCpu {
+    /// The lower family and model of the two, with the features that both have.
+    fn in_common(&self, other: &Self) -> Self {
+        let signature = |cpu: &Self| (cpu.family, cpu.model, cpu.stepping);
+        let (family, model, stepping) = signature(self).min(signature(other));
+        let features = self.features.iter().filter(|feature| other.features.contains(feature));
+        Self { family, model, stepping, features: features.cloned().collect() }
+    }
 }
 
 /// The features that levels 2 to 4 add; every CPU has level 1. From the System V ABI, AMD64
@@ -52,6 +77,7 @@ impl Cpu {
             vendor: vendor.to_owned(),
             level: u8::try_from(levels + 1).unwrap_or(1),
             features: extra.map(str::to_owned).collect(),
+            kvm: None,
         }
     }
 
@@ -61,22 +87,29 @@ impl Cpu {
         features_up_to(levels).chain(self.features.iter().map(String::as_str)).collect()
     }
 
+    /// The paravirtual features.
+    pub fn kvm_features(&self) -> impl Iterator<Item = &str> {
+        self.kvm.iter().flat_map(|kvm| &kvm.features).map(String::as_str)
+    }
+
     /// The features of `other` that this CPU lacks.
     pub fn lacks<'a>(&self, other: &'a Self) -> Vec<&'a str> {
-        let own = self.all();
-        other.all().into_iter().filter(|feature| !own.contains(feature)).collect()
+        let mut own = self.all();
+        own.extend(self.kvm_features());
+        let wanted = other.all().into_iter().chain(other.kvm_features());
+        wanted.filter(|feature| !own.contains(feature)).collect()
     }
 
     /// The features common to this CPU and all `others` of the same vendor. Running guests never
     /// migrate between vendors.
     pub fn in_common<'a>(&self, others: impl IntoIterator<Item = &'a Self>) -> Self {
-        let same_vendor = others.into_iter().filter(|other| other.vendor == self.vendor);
-        let common = same_vendor.fold(self.all(), |mut common, other| {
+        let (mut common, mut kvm) = (self.all(), self.kvm.clone());
+        for other in others.into_iter().filter(|other| other.vendor == self.vendor) {
             let other_features = other.all();
             common.retain(|feature| other_features.contains(feature));
-            common
-        });
-        Self::new(&self.vendor, common)
+            kvm = kvm.zip(other.kvm.as_ref()).map(|(own, other)| own.in_common(other));
+        }
+        Self { kvm, ..Self::new(&self.vendor, common) }
     }
 }
 
@@ -112,6 +145,18 @@ mod tests {
         assert_eq!((gap.level, gap.features.len()), (2, 9));
         assert_eq!(gap.lacks(&new), ["avx2"]);
         assert!(new.lacks(&gap).is_empty());
+    }
+
+    #[test]
+    fn baseline_has_the_oldest_family_unless_a_node_reports_none() {
+        let real = |family, features: &[&str]| {
+            let features = features.iter().map(ToString::to_string).collect();
+            Cpu { kvm: Some(KvmCpu { family, model: 1, stepping: 0, features }), ..cpu(3, &[]) }
+        };
+        let (new, old) = (real(25, &["kvm-pv-eoi", "kvm-pv-ipi"]), real(23, &["kvm-pv-eoi"]));
+        assert_eq!(new.in_common([&old]), old);
+        assert_eq!(old.lacks(&new), ["kvm-pv-ipi"]);
+        assert_eq!(new.in_common([&cpu(3, &[]), &old]), cpu(3, &[]));
     }
 
     #[test]

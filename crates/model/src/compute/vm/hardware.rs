@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 
 use super::cpu::{Cpu, CpuModel};
 use super::device::{Disk, Nic};
+use super::platform::Platform;
 use super::{Runtime, VmSpec, VmState};
 use crate::name::Name;
 use crate::units::Bytes;
@@ -89,6 +90,9 @@ pub struct Hardware {
     /// The guest CPU; absent means the host CPU with all its features.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Cpu>,
+    /// The guest's machine type; absent if its driver has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub platform: Option<Platform>,
     pub memory: Bytes,
     #[serde(default)]
     pub preset: Preset,
@@ -124,6 +128,7 @@ impl VmSpec {
             cpus: self.cpus,
             cpu_model: self.cpu_model,
             cpu: None,
+            platform: None,
             memory: self.memory,
             preset: self.preset,
             firmware: self.firmware,

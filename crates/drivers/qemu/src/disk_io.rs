@@ -1,0 +1,61 @@
+//! Chooses how QEMU accesses a disk's file.
+
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use novacron_driver::Drive;
+use serde_json::{Value, json};
+
+/// The I/O mode of one disk. The default uses the host's page cache.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct DiskIo {
+    /// Bypasses the host's page cache.
+    pub direct: bool,
+}
+
+impl DiskIo {
+    /// Disks on shared storage bypass the page cache, which would hold stale data after the guest
+    /// has run on another node.
+    pub fn for_drive(drive: &Drive) -> Self {
+        Self { direct: drive.shared && supports_direct(&drive.path) }
+    }
+
+    /// Adds the options to a disk's block node.
+    pub fn apply(self, mut block: Value) -> Value {
+        if self.direct {
+            block["cache"] = json!({"direct": true});
+            block["file"]["cache"] = json!({"direct": true});
+            // The image never changes, and guests share its cached pages. It may also be stored on
+            // a file system without direct I/O.
+            if block["backing"].is_object() {
+                block["backing"]["cache"] = json!({"direct": false});
+            }
+        }
+        block
+    }
+}
+
+/// Some file systems, such as older tmpfs and ZFS, refuse to open files for direct I/O.
+fn supports_direct(path: &Path) -> bool {
+    File::options().read(true).custom_flags(libc::O_DIRECT).open(path).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn direct_io_does_not_extend_to_the_backing_image() {
+        let block = DiskIo { direct: true }.apply(json!({"file": {}, "backing": {}}));
+        assert_eq!(block["file"]["cache"]["direct"], true);
+        assert_eq!(block["backing"]["cache"]["direct"], false);
+        let raw = DiskIo { direct: true }.apply(json!({"file": {}}));
+        assert!(raw.get("backing").is_none());
+    }
+
+    #[test]
+    fn a_file_system_without_direct_io_is_detected() {
+        assert!(!supports_direct(Path::new("/proc/version")));
+    }
+}

@@ -1,0 +1,178 @@
+//! Finds the QEMU binary and asks it what it supports. Distributions build QEMU with different
+//! devices, machine types and libraries, so its version does not tell.
+
+use std::cmp::Reverse;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use novacron_host::hardware::Accelerator;
+use novacron_model::compute::vm::Cpu;
+use novacron_model::compute::vm::platform::{POST_COPY_PREEMPT, PVPANIC_PCI, ZSTD};
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::cpu;
+use super::qmp::{Qmp, QmpError};
+
+/// The timeout for queries that normally take under 100 ms.
+const TIMEOUT: Duration = Duration::from_secs(20);
+const DEFAULT_BINARY: &str = "qemu-system-x86_64";
+/// The only QEMU binary of RHEL and its rebuilds.
+const RHEL_BINARY: &str = "/usr/libexec/qemu-kvm";
+/// The number of machine types to report; upstream releases three a year.
+const MACHINE_TYPES_MAX: usize = 16;
+
+/// What a QEMU binary supports. The default assumes a complete, recent build.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct QemuFeatures {
+    /// The versioned Q35 machine types, newest first; empty if unknown.
+    pub machine_types: Vec<String>,
+    /// The missing features that other nodes need to know about.
+    pub lacks: Vec<&'static str>,
+    /// `-netdev` accepts only `key=value` lists.
+    pub no_json_netdev: bool,
+    pub no_io_uring: bool,
+}
+
+/// The configured binary; or, if that is the default and is not installed, the distribution's.
+pub(super) fn find_binary(configured: &Path) -> PathBuf {
+    let is_missing = configured == Path::new(DEFAULT_BINARY) && !is_in_path(DEFAULT_BINARY);
+    let rhel = Path::new(RHEL_BINARY);
+    if is_missing && rhel.is_file() { rhel.to_owned() } else { configured.to_owned() }
+}
+
+pub(super) fn is_in_path(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
+}
+
+/// Queries a QEMU with no machine. Returns its features and its largest CPU, excluding the CPU
+/// features in `without`, or the reason why that CPU is unknown.
+pub(super) async fn query(
+    binary: &Path,
+    accelerator: Accelerator,
+    without: &[String],
+) -> (QemuFeatures, Result<Cpu, String>) {
+    let query = async {
+        let (local, remote) = UnixStream::pair()?;
+        local.set_nonblocking(true)?;
+        let remote = OwnedFd::from(remote);
+        let _qemu = Command::new(binary)
+            .args(["-machine", "none", "-accel", accelerator.as_str(), "-nodefaults"])
+            .args(["-no-user-config", "-display", "none", "-S", "-qmp", "stdio"])
+            .stdin(Stdio::from(remote.try_clone()?))
+            .stdout(Stdio::from(remote))
+            .stderr(Stdio::null())
+            .kill_on_drop(true)
+            .spawn()?;
+        let local = tokio::net::UnixStream::from_std(local)?;
+        let (qmp, _) = Qmp::connect(local).await.map_err(std::io::Error::other)?;
+        let features = query_features(&qmp).await.map_err(std::io::Error::other)?;
+        let cpu = cpu::query(&qmp, accelerator, without).await;
+        Ok::<_, std::io::Error>((features, cpu.map_err(|error| error.to_string())))
+    };
+    let unknown = |why: String| (QemuFeatures::default(), Err(why));
+    match tokio::time::timeout(TIMEOUT, query).await {
+        Ok(result) => result.unwrap_or_else(|error| unknown(error.to_string())),
+        Err(_) => unknown(format!("QEMU did not respond within {} s", TIMEOUT.as_secs())),
+    }
+}
+
+async fn query_features(qmp: &Qmp) -> Result<QemuFeatures, QmpError> {
+    let machines = qmp.call("query-machines", Value::Null).await?;
+    let pvpanic = qmp.call("qom-list-types", json!({"implements": "pvpanic-pci"})).await?;
+    let schema = qmp.call("query-qmp-schema", Value::Null).await?;
+    Ok(parse(&machines, items(&pvpanic).next().is_some(), &schema))
+}
+
+fn parse(machines: &Value, pvpanic_pci: bool, schema: &Value) -> QemuFeatures {
+    // The schema hides type names, so an enumeration is recognized by its other members.
+    let has_enum = |wanted: &[&str]| {
+        items(schema).filter(|kind| kind["meta-type"] == "enum").any(|kind| {
+            let members = items(&kind["members"]).map(|member| &member["name"]);
+            let names: Vec<&Value> = members.chain(items(&kind["values"])).collect();
+            wanted.iter().all(|name| names.iter().any(|known| known.as_str() == Some(*name)))
+        })
+    };
+    let optional = [
+        (PVPANIC_PCI, pvpanic_pci),
+        (ZSTD, has_enum(&["none", "zlib", "zstd"])),
+        (POST_COPY_PREEMPT, has_enum(&["postcopy-ram", "postcopy-preempt"])),
+    ];
+    QemuFeatures {
+        machine_types: machine_types(machines),
+        lacks: optional.into_iter().filter(|(_, has)| !has).map(|(name, _)| name).collect(),
+        // JSON syntax arrived together with the `stream` back end.
+        no_json_netdev: !has_enum(&["tap", "stream"]),
+        no_io_uring: !has_enum(&["threads", "io_uring"]),
+    }
+}
+
+/// The versions of the machine type that `q35` stands for, newest first.
+fn machine_types(machines: &Value) -> Vec<String> {
+    let newest = items(machines).find(|machine| machine["alias"] == "q35");
+    let Some(newest) = newest.and_then(|machine| machine["name"].as_str()) else {
+        return Vec::new();
+    };
+    // `pc-q35-` or `pc-q35-rhel`. This excludes variants such as Ubuntu's `pc-q35-jammy-hpb`.
+    let family = newest.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let version = |name: &str| -> Option<Vec<u32>> {
+        name.strip_prefix(family)?.split('.').map(|number| number.parse().ok()).collect()
+    };
+    let names = items(machines).filter_map(|machine| machine["name"].as_str());
+    let mut older: Vec<&str> =
+        names.filter(|name| *name != newest && version(name).is_some()).collect();
+    older.sort_by_key(|name| Reverse(version(name)));
+    [newest].into_iter().chain(older).take(MACHINE_TYPES_MAX).map(str::to_owned).collect()
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machines(newest: &str, others: &[&str]) -> Value {
+        let others = others.iter().map(|name| json!({"name": name}));
+        others.chain([json!({"name": newest, "alias": "q35"})]).collect()
+    }
+
+    #[test]
+    fn machine_types_are_sorted_by_version_within_their_family() {
+        let others = ["pc-q35-7.2", "pc-i440fx-9.2", "pc-q35-10.0", "pc-q35-noble", "none"];
+        assert_eq!(
+            machine_types(&machines("pc-q35-10.1", &others)),
+            ["pc-q35-10.1", "pc-q35-10.0", "pc-q35-7.2"]
+        );
+        let rhel = machines("pc-q35-rhel9.6.0", &["pc-q35-rhel8.6.0", "pc-q35-rhel9.4.0"]);
+        assert_eq!(machine_types(&rhel)[1..], ["pc-q35-rhel9.4.0", "pc-q35-rhel8.6.0"]);
+    }
+
+    #[test]
+    fn missing_features_are_found_in_the_schema() {
+        let schema = json!([
+            {"meta-type": "enum", "values": ["none", "zlib"]},
+            // The compression of qcow2 says nothing about migration.
+            {"meta-type": "enum", "values": ["zlib", "zstd"]},
+            {"meta-type": "enum", "values": ["postcopy-ram", "multifd"]},
+            {"meta-type": "enum", "values": ["user", "tap", "socket"]},
+            {"meta-type": "enum", "members": [{"name": "threads"}, {"name": "io_uring"}]},
+        ]);
+        let features = parse(&json!([]), false, &schema);
+        assert_eq!(features.lacks, [PVPANIC_PCI, ZSTD, POST_COPY_PREEMPT]);
+        assert!(features.no_json_netdev && !features.no_io_uring);
+    }
+
+    #[tokio::test]
+    async fn the_installed_qemu_reports_its_features() {
+        let (features, cpu) = query(Path::new(DEFAULT_BINARY), Accelerator::Tcg, &[]).await;
+        assert!(features.machine_types.iter().any(|name| name == "pc-q35-7.2"), "{features:?}");
+        assert!(features.lacks.is_empty() && !features.no_json_netdev, "{features:?}");
+        assert_eq!(cpu.unwrap().kvm, None);
+    }
+}

@@ -1,0 +1,130 @@
+//! The guest's platform: the virtual hardware that depends on the hypervisor's version and build.
+//! It is chosen when a guest starts and stays the same across migrations.
+
+use std::cmp::Reverse;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::cluster::node::HypervisorReport;
+
+/// In a hypervisor's `lacks`: it has no PCI device with which a guest reports a kernel panic.
+pub const PVPANIC_PCI: &str = "pvpanic_pci";
+/// In a hypervisor's `lacks`: it cannot compress a migration.
+pub const ZSTD: &str = "zstd";
+/// In a hypervisor's `lacks`: a post-copy has no separate channel for urgent pages.
+pub const POST_COPY_PREEMPT: &str = "post_copy_preempt";
+
+/// The machine type and the build-dependent devices of a running guest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Platform {
+    /// The versioned machine type, such as `pc-q35-7.2`.
+    pub machine_type: String,
+    /// The guest reports kernel panics through a PCI device; otherwise through an ISA device.
+    pub pvpanic_pci: bool,
+}
+
+impl Platform {
+    /// The newest of the `local` machine types (newest first) that the most `peers` can run.
+    pub fn common(local: &[String], pvpanic_pci: bool, peers: &[HypervisorReport]) -> Option<Self> {
+        let runs = |name: &str| peers.iter().filter(|peer| peer.has_machine_type(name)).count();
+        let machine_type = local.iter().min_by_key(|name| Reverse(runs(name)))?.clone();
+        let pvpanic_pci = pvpanic_pci && peers.iter().all(|peer| peer.has(PVPANIC_PCI));
+        Some(Self { machine_type, pvpanic_pci })
+    }
+
+    /// Why a guest with this platform cannot migrate to `target`, if it cannot.
+    pub fn mismatch(&self, target: &HypervisorReport) -> Option<String> {
+        let version = &target.version;
+        if !target.has_machine_type(&self.machine_type) {
+            return Some(format!(
+                "its QEMU {version} cannot run machine type {}",
+                self.machine_type
+            ));
+        }
+        // A node that reports no machine types always adds the PCI device.
+        let fits = if self.pvpanic_pci {
+            target.has(PVPANIC_PCI)
+        } else {
+            !target.machine_types.is_empty()
+        };
+        (!fits).then(|| format!("its QEMU {version} lacks the guest's pvpanic device"))
+    }
+}
+
+impl HypervisorReport {
+    /// Whether `feature` is not among those that the hypervisor lacks.
+    pub fn has(&self, feature: &str) -> bool {
+        self.lacks.iter().all(|missing| missing != feature)
+    }
+
+    /// The platform of a guest that runs on this hypervisor, given the one that was `recorded`.
+    pub fn guest_platform(&self, recorded: Option<&Platform>) -> Option<Platform> {
+        let implied = self.implied_machine_type();
+        let implied = implied.map(|machine_type| Platform { machine_type, pvpanic_pci: true });
+        implied.or_else(|| recorded.cloned())
+    }
+
+    fn has_machine_type(&self, name: &str) -> bool {
+        self.machine_types.iter().any(|known| known == name)
+            || self.implied_machine_type().is_some_and(|implied| implied == name)
+    }
+
+    /// A node that reports no machine types starts every guest with its QEMU's newest one.
+    fn implied_machine_type(&self) -> Option<String> {
+        if self.driver != "qemu" || !self.machine_types.is_empty() {
+            return None;
+        }
+        let mut numbers = self.version.split('.');
+        Some(format!("pc-q35-{}.{}", numbers.next()?, numbers.next()?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const NEW: [&str; 3] = ["pc-q35-10.0", "pc-q35-9.2", "pc-q35-7.2"];
+
+    fn qemu(version: &str, machine_types: &[&str], lacks: &[&str]) -> HypervisorReport {
+        serde_json::from_value(json!({
+            "driver": "qemu", "version": version, "accelerator": "kvm", "reason": "", "powers": [],
+            "lacks": lacks, "machine_types": machine_types,
+        }))
+        .unwrap()
+    }
+
+    fn common(peers: &[HypervisorReport]) -> Platform {
+        Platform::common(&NEW.map(str::to_owned), true, peers).unwrap()
+    }
+
+    #[test]
+    fn guests_get_the_newest_machine_type_that_all_nodes_have() {
+        let (new, old) = (qemu("10.0.2", &NEW, &[]), qemu("7.2.22", &NEW[2..], &[]));
+        let alone = common(std::slice::from_ref(&new));
+        assert_eq!(alone.machine_type, "pc-q35-10.0");
+        assert_eq!(
+            alone.mismatch(&old).unwrap(),
+            "its QEMU 7.2.22 cannot run machine type pc-q35-10.0"
+        );
+        assert_eq!(common(&[new, old]).machine_type, "pc-q35-7.2");
+    }
+
+    #[test]
+    fn a_node_that_reports_no_machine_types_runs_only_its_newest() {
+        let previous = qemu("9.2.1", &[], &[]);
+        assert_eq!(previous.guest_platform(None).unwrap().machine_type, "pc-q35-9.2");
+        let older = Platform { machine_type: "pc-q35-7.2".to_owned(), pvpanic_pci: true };
+        assert!(older.mismatch(&previous).is_some());
+        assert_eq!(common(&[qemu("10.0.2", &NEW, &[]), previous]).machine_type, "pc-q35-9.2");
+    }
+
+    #[test]
+    fn a_device_that_one_node_lacks_is_left_out_everywhere() {
+        let reduced = qemu("10.0.0", &NEW, &[PVPANIC_PCI]);
+        assert!(common(&[]).mismatch(&reduced).unwrap().contains("pvpanic"));
+        assert_eq!(common(std::slice::from_ref(&reduced)).mismatch(&reduced), None);
+    }
+}
