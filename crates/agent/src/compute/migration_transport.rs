@@ -333,8 +333,9 @@ async fn respond<T>(
     connection: &mut Box<dyn Duplex>,
     admit: impl Future<Output = Result<T>>,
 ) -> io::Result<Option<T>> {
-    let admitted =
-        timeout(RESPONSE_TIMEOUT, admit).await.unwrap_or_else(|_| Err(unknown_migration()));
+    let admitted = timeout(RESPONSE_TIMEOUT, Box::pin(admit))
+        .await
+        .unwrap_or_else(|_| Err(unknown_migration()));
     write_json(connection, &StreamResponse { refused: admitted.as_ref().err().cloned() }).await?;
     Ok(admitted.ok())
 }

@@ -20,6 +20,18 @@ pub async fn set<K: Kind>(
     labels: &LabelArgs,
     spec: Value,
 ) -> Result<()> {
+    let object = patch(session, noun, name, labels, spec).await?;
+    report(session, noun, name, &object)
+}
+
+/// Sends the patch and returns the changed object.
+pub async fn patch<K: Kind>(
+    session: &Session,
+    noun: &ResourceKind<K>,
+    name: &str,
+    labels: &LabelArgs,
+    spec: Value,
+) -> Result<Value> {
     let mut patch = json!({});
     if let Some(labels) = labels.patch() {
         patch["meta"] = json!({"labels": labels});
@@ -33,9 +45,18 @@ pub async fn set<K: Kind>(
         );
     }
     let call = ApiRequest::patch(noun.path(&session.project, name), &patch);
-    let response = session.client.call(call).await?;
-    session.report(&format!("{} changed", noun.display_name(name)), &response.value)?;
-    print_pending_changes(session, &response.value);
+    Ok(session.client.call(call).await?.value)
+}
+
+/// Prints the result of a patch.
+pub fn report<K: Kind>(
+    session: &Session,
+    noun: &ResourceKind<K>,
+    name: &str,
+    object: &Value,
+) -> Result<()> {
+    session.report(&format!("{} changed", noun.display_name(name)), object)?;
+    print_pending_changes(session, object);
     Ok(())
 }
 

@@ -31,6 +31,7 @@ mod finalise;
 mod ha;
 mod hardware;
 mod image_defaults;
+mod max_size;
 mod migrate;
 mod ports;
 mod power;

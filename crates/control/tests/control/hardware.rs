@@ -204,3 +204,22 @@ fn unprotect_option_deletes_a_protected_vm() {
     world.run();
     assert!(world.find::<Vm>("web").is_none());
 }
+
+#[test]
+fn hotplug_limits_have_defaults_and_grow_with_the_vm() {
+    let mut world = world();
+    let limits = |world: &World| {
+        let spec = world.get::<Vm>("web").spec;
+        (spec.max_cpus.unwrap(), spec.max_memory.unwrap().0 >> 30)
+    };
+    assert_eq!(limits(&world), (8, 16));
+    set(&mut world, &json!({"max_cpus": 2, "max_memory": 2 * GIB}));
+    set(&mut world, &json!({"max_cpus": null, "notes": "an older client omits the limits"}));
+    assert_eq!(limits(&world), (2, 2));
+    set(&mut world, &json!({"cpus": 3}));
+    assert_eq!(limits(&world), (12, 2));
+    for (field, value) in [("max_cpus", 1), ("max_cpus", 256), ("max_memory", GIB)] {
+        let error = world.set::<Vm>("web", &json!({field: value})).unwrap_err();
+        assert_eq!(error.field, Some(format!("spec.{field}")));
+    }
+}

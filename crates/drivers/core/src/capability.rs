@@ -13,7 +13,7 @@ use novacron_model::{CpuSet, Result};
 use tokio::io::{AsyncRead, AsyncWrite};
 use uuid::Uuid;
 
-use crate::{CdromDrive, CpuAffinity, Drive, Forward, Handle, NicPort};
+use crate::{CdromDrive, CpuAffinity, Drive, Forward, Handle, Machine, NicPort};
 
 /// The `control` capability: pause, resume and reset.
 #[async_trait]
@@ -141,6 +141,22 @@ pub trait Hotplug: Send + Sync {
         to_remove: &[Forward],
         to_add: &[Forward],
     ) -> Result<()>;
+
+    /// Attaches a drive of a guest with [slots](Machine::slots), in the slot that the layout names.
+    /// Here and below, `machine` describes the guest after the change; its `boot`, `drives`,
+    /// `cdroms` and `cidata` are ignored.
+    async fn attach_in_slot(&self, handle: &Handle, machine: &Machine, drive: &Drive)
+    -> Result<()>;
+
+    /// Adds or removes CPUs until the guest has those of `machine`. A guest that does not release
+    /// one in time may still do so later; the same holds for memory and NICs.
+    async fn set_cpus(&self, handle: &Handle, machine: &Machine) -> Result<()>;
+
+    /// Adds or removes memory modules until the guest has those of `machine`.
+    async fn set_memory(&self, handle: &Handle, machine: &Machine) -> Result<()>;
+
+    /// Removes the NICs from index `keep` on, then adds those of `machine` that are missing.
+    async fn set_nics(&self, handle: &Handle, machine: &Machine, keep: usize) -> Result<()>;
 }
 
 /// The metrics capability, reported as `figures`: resource usage of guests.

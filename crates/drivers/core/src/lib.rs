@@ -30,7 +30,9 @@ pub use error::{
 };
 pub use freeze::{Freeze, Frozen, while_frozen};
 pub use guest::{GuestEvent, Handle, Observed, Phase, Stop, event_stream};
-pub use machine::{Boot, CdromDrive, CpuAffinity, Drive, Forward, GuestCell, Machine, NicPort};
+pub use machine::{
+    Boot, CdromDrive, CpuAffinity, Drive, Forward, GuestCell, HotplugSlots, Machine, NicPort,
+};
 pub use migration::{
     Migration, MigrationParams, MigrationProgress, Mirror, PostCopy, Streams, TransferState,
 };

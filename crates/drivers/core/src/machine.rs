@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use novacron_model::CpuSet;
 use novacron_model::compute::vm::{
-    Cpu, DiskBus, Firmware, NicModel, NumaPolicy, Platform, Preset, Protocol,
+    Cpu, DiskBus, Firmware, Layout, NicModel, NumaPolicy, Platform, Preset, Protocol,
 };
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
@@ -46,6 +46,32 @@ pub struct Machine {
     /// Wait for an incoming migration, and never resume automatically. Requires the `migration`
     /// capability.
     pub incoming: bool,
+    /// Slots for CPU, memory and NIC hot-plug. With them, `cpus`, `memory` and `cells` are the
+    /// sizes at boot, which stay the same on every host that the guest migrates to.
+    pub slots: Option<HotplugSlots>,
+}
+
+impl Machine {
+    /// The CPU count, including hot-plugged CPUs.
+    pub fn current_cpus(&self) -> u32 {
+        self.slots.as_ref().map_or(self.cpus, |slots| slots.cpus)
+    }
+
+    /// The memory size, including hot-plugged modules.
+    pub fn current_memory(&self) -> Bytes {
+        self.slots.as_ref().map_or(self.memory, |slots| slots.layout.memory())
+    }
+}
+
+/// The hot-plug slots of a guest, and their contents.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HotplugSlots {
+    /// The current CPU count.
+    pub cpus: u32,
+    pub max_cpus: u32,
+    pub max_memory: Bytes,
+    /// Disks are named by their serial numbers.
+    pub layout: Layout,
 }
 
 /// A NUMA node of a guest.

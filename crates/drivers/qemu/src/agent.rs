@@ -201,7 +201,7 @@ impl Guest {
     }
 
     /// Sends one command to the agent. Concurrent commands are serialized.
-    async fn agent(&self, command: &str, arguments: Value) -> Result<Value, QgaError> {
+    pub(super) async fn agent(&self, command: &str, arguments: Value) -> Result<Value, QgaError> {
         let mut slot = self.qga.lock().await;
         let result = self.synced(&mut slot).await?.call(command, arguments).await;
         if matches!(result, Err(QgaError::NoResponse)) {

@@ -60,6 +60,15 @@ impl Shared {
         }
         Ok(taps)
     }
+
+    /// Opens the tap of one NIC; `None` if it is not on a bridge.
+    pub(super) async fn tap(&self, machine: &Machine, index: usize) -> Result<Option<Tap>> {
+        let port = ports(machine.uid, &machine.nics).find(|port| port.index == index);
+        match port {
+            Some(port) => self.links()?.open(&port).await.map(Some),
+            None => Ok(None),
+        }
+    }
 }
 
 /// The NICs that are on bridges.

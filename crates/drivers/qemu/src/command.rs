@@ -6,6 +6,7 @@
 
 mod drives;
 mod firmware;
+pub(crate) mod slots;
 mod syntax;
 
 use std::collections::BTreeMap;
@@ -79,11 +80,12 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     let mut args = Args { backends: context.backends.clone(), ..Args::default() };
     args.identity(machine, context)?;
     args.memory(&machine.cells);
+    args.hotplug_slots(machine);
     args.channels(context)?;
     args.firmware(machine, context.firmware.as_ref(), context.tpm)?;
     args.boot(&machine.boot, context.accelerator);
     for (index, drive) in machine.drives.iter().enumerate() {
-        args.drive(index, drive)?;
+        args.drive(args.disk_slot(index, drive)?, drive)?;
     }
     for cdrom in &machine.cdroms {
         args.cdrom(cdrom)?;
@@ -114,6 +116,7 @@ struct Args {
     has_scsi: bool,
     /// The number of SATA ports assigned so far.
     sata: usize,
+    slots: Option<novacron_driver::HotplugSlots>,
 }
 
 impl Args {
@@ -255,6 +258,7 @@ impl Args {
             // Virtio drivers adopt this MTU; other NIC models must learn it from DHCP.
             device["host_mtu"] = tap.mtu.into();
         }
+        self.place_nic(index, &mut device);
         self.json("-device", device);
         Ok(())
     }

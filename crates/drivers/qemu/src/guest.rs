@@ -130,8 +130,15 @@ impl Guest {
     fn handle_event(self: &Arc<Self>, event: &Event) {
         if event.name == "VSERPORT_CHANGE" && event.data["id"] == "agent" {
             self.agent_port(event.data["open"] == true);
+            if event.data["open"] == true {
+                self.online_hotplugged();
+            }
         } else if status::affects_state(&event.name) {
             self.emit(&event.name);
+            // A paused guest may have been given CPUs or memory.
+            if event.name == "RESUME" && !self.run.is_marked(Marker::Partial) {
+                self.online_hotplugged();
+            }
         }
     }
 

@@ -1,13 +1,18 @@
-//! The `hotplug` capability: hotplugs disks in dedicated PCI ports, changes CD-ROM media, and
-//! edits the port forwards of user networks.
+//! The `hotplug` capability: hotplugs disks, CPUs and memory (`compute`, `online`) and NICs
+//! (`nics`), changes CD-ROM media, and edits the port forwards of user networks.
 //!
 //! QEMU asks the guest to release a disk, but reports nothing if the guest does not. The driver
 //! polls for a limited time, and the caller may retry.
+
+mod compute;
+mod nics;
+mod online;
 
 use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_host::hardware::Accelerator;
 use novacron_model::compute::vm::DiskBus;
 use novacron_model::storage::volume::IoLimits;
 use novacron_model::{Code, Error, Result};
@@ -18,11 +23,13 @@ use super::guest::Guest;
 use super::run_dir::Marker;
 use super::{QemuHypervisor, command, fdset, snapshots};
 use novacron_driver::{
-    CdromDrive, Drive, Forward, Handle, Hotplug, PRIVILEGED_PORTS, no_such_device,
+    CdromDrive, Drive, Forward, Handle, Hotplug, Machine, PRIVILEGED_PORTS, no_such_device,
 };
 
 /// How long a guest may take to release a disk or a CD-ROM medium.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a CPU, a memory module or a NIC. A guest must first move pages out of a module.
+const UNPLUG_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[async_trait]
@@ -52,6 +59,38 @@ impl Hotplug for QemuHypervisor {
     ) -> Result<()> {
         self.guest(handle)?.change_forwards(nic, to_remove, to_add).await
     }
+
+    async fn attach_in_slot(
+        &self,
+        handle: &Handle,
+        machine: &Machine,
+        drive: &Drive,
+    ) -> Result<()> {
+        self.guest(handle)?.attach_in_slot(machine, drive).await
+    }
+
+    async fn set_cpus(&self, handle: &Handle, machine: &Machine) -> Result<()> {
+        let can_remove = self.shared.accelerator == Accelerator::Kvm;
+        self.guest(handle)?.set_cpus(machine, can_remove).await
+    }
+
+    async fn set_memory(&self, handle: &Handle, machine: &Machine) -> Result<()> {
+        self.guest(handle)?.set_memory(machine).await
+    }
+
+    async fn set_nics(&self, handle: &Handle, machine: &Machine, keep: usize) -> Result<()> {
+        let guest = self.guest(handle)?;
+        guest.set_nics(&self.shared, machine, keep).await
+    }
+}
+
+fn check_bus(drive: &Drive) -> Result<()> {
+    if drive.bus == DiskBus::Sata {
+        let message =
+            format!("disk \"{}\" is on SATA, which does not support hotplug", drive.serial);
+        return Err(Error::unsupported(message));
+    }
+    Ok(())
 }
 
 impl Guest {
@@ -63,12 +102,52 @@ impl Guest {
         Ok(())
     }
 
-    async fn attach(&self, drive: &Drive) -> Result<()> {
-        if drive.bus == DiskBus::Sata {
-            let message =
-                format!("disk \"{}\" is on SATA, which does not support hotplug", drive.serial);
-            return Err(Error::unsupported(message));
+    async fn attach_in_slot(&self, machine: &Machine, drive: &Drive) -> Result<()> {
+        check_bus(drive)?;
+        if self.device_backed_by(&drive.path).await?.is_none() {
+            let disk = command::slots::disk_options(machine, drive)?;
+            if self.node_at(&drive.path).await?.is_none() {
+                self.add_block(disk.backend).await?;
+            }
+            // If this fails, the caller's `detach` closes the file.
+            self.call("device_add", disk.device).await?;
         }
+        self.limit(&drive.path, drive.limits).await
+    }
+
+    /// Whether a device with this id exists.
+    async fn has_device(&self, id: &str) -> Result<bool> {
+        let devices = self.call("qom-list", json!({"path": "/machine/peripheral"})).await?;
+        Ok(devices.as_array().into_iter().flatten().any(|device| device["name"] == id))
+    }
+
+    /// Asks the guest to release a device and waits until `is_gone`. `what` names it for users.
+    async fn unplug<Gone: Future<Output = Result<bool>>>(
+        &self,
+        device: &str,
+        what: &str,
+        is_gone: impl Fn() -> Gone,
+    ) -> Result<()> {
+        // The request would stay pending, and take effect when nothing expects it.
+        if self.run_state().await? != "running" {
+            let message = format!("a paused guest cannot release {what}");
+            return Err(Error::conflict(message).hint("resume the VM"));
+        }
+        self.request_unplug(device).await?;
+        let started = Instant::now();
+        while !is_gone().await? {
+            if started.elapsed() > UNPLUG_TIMEOUT {
+                let message = format!("the guest did not release {what}");
+                return Err(Error::new(Code::Timeout, message).hint("restart the VM"));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Attaches a drive to a guest without slots, which then cannot migrate before it restarts.
+    async fn attach(&self, drive: &Drive) -> Result<()> {
+        check_bus(drive)?;
         if self.device_backed_by(&drive.path).await?.is_none() {
             self.run.mark(Marker::DisksChanged)?;
             let node = self.open(drive).await?;
@@ -110,7 +189,9 @@ impl Guest {
     async fn detach(&self, path: &Path) -> Result<()> {
         let started = Instant::now();
         if let Some(device) = self.device_backed_by(path).await? {
-            self.run.mark(Marker::DisksChanged)?;
+            if !self.has_device(command::slots::BRIDGE).await? {
+                self.run.mark(Marker::DisksChanged)?;
+            }
             self.request_unplug(&device).await?;
             while self.device_backed_by(path).await?.is_some() {
                 if started.elapsed() > RELEASE_TIMEOUT {

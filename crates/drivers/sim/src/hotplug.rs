@@ -10,8 +10,8 @@ use novacron_model::storage::volume::IoLimits;
 use novacron_model::{Code, Error, Result};
 
 use super::SimHypervisor;
-use super::world::SimDrive;
-use novacron_driver::{CdromDrive, Drive, Forward, Handle, Hotplug, no_such_device};
+use super::world::{Guest, SimDrive};
+use novacron_driver::{CdromDrive, Drive, Forward, Handle, Hotplug, Machine, no_such_device};
 
 #[async_trait]
 impl Hotplug for SimHypervisor {
@@ -84,4 +84,50 @@ impl Hotplug for SimHypervisor {
         self.latency().await;
         change(to_remove, &[])
     }
+
+    async fn attach_in_slot(&self, handle: &Handle, _: &Machine, drive: &Drive) -> Result<()> {
+        self.attach(handle, drive).await
+    }
+
+    async fn set_cpus(&self, handle: &Handle, machine: &Machine) -> Result<()> {
+        self.latency().await;
+        self.world.update_guest(handle, |guest| {
+            check_release(guest, machine.current_cpus() < guest.cpus, "CPU")?;
+            guest.cpus = machine.current_cpus();
+            Ok(())
+        })
+    }
+
+    async fn set_memory(&self, handle: &Handle, machine: &Machine) -> Result<()> {
+        self.latency().await;
+        self.world.update_guest(handle, |guest| {
+            check_release(guest, machine.current_memory() < guest.memory, "memory")?;
+            guest.memory = machine.current_memory();
+            Ok(())
+        })
+    }
+
+    async fn set_nics(&self, handle: &Handle, machine: &Machine, keep: usize) -> Result<()> {
+        self.latency().await;
+        for bridge in machine.nics.iter().skip(keep).filter_map(|nic| nic.bridge.as_deref()) {
+            self.world.check_bridge(bridge)?;
+        }
+        self.world.update_guest(handle, |guest| {
+            check_release(guest, keep < guest.ports.len(), "NIC")?;
+            guest.ports.truncate(keep);
+            guest.forwards.truncate(keep);
+            for nic in machine.nics.iter().skip(guest.ports.len()) {
+                guest.ports.push((nic.bridge.clone(), false));
+                guest.forwards.push(nic.forwards.clone());
+            }
+            Ok(())
+        })
+    }
+}
+
+fn check_release(guest: &Guest, removes: bool, device: &str) -> Result<()> {
+    if removes && guest.refuses_unplug {
+        return Err(Error::new(Code::Timeout, format!("the guest did not release the {device}")));
+    }
+    Ok(())
 }

@@ -77,7 +77,7 @@ pub(super) struct Guest {
     /// The guest's file systems are frozen.
     pub frozen: bool,
     pub agent_hangs: bool,
-    cpus: u32,
+    pub cpus: u32,
     pub memory: Size,
     /// The outgoing migration to another world.
     pub transfer: Option<MigrationProgress>,
@@ -96,7 +96,7 @@ pub(super) struct Guest {
     /// The guest refuses to release devices.
     pub refuses_unplug: bool,
     /// The bridge of each NIC, and whether the NIC is detached from it.
-    ports: Vec<(Option<String>, bool)>,
+    pub ports: Vec<(Option<String>, bool)>,
     started: Time,
     ignores_power_button: bool,
     serial: broadcast::Sender<Bytes>,
@@ -221,6 +221,11 @@ impl SimWorld {
         let state = self.lock();
         let forwards = state.guests.get(&uid).map_or(&[][..], |guest| &guest.forwards);
         forwards.iter().flatten().map(|forward| forward.host).collect()
+    }
+
+    /// The CPU count, memory size and number of NICs of a live guest.
+    pub fn size(&self, uid: Uuid) -> Option<(u32, Size, usize)> {
+        self.lock().guests.get(&uid).map(|guest| (guest.cpus, guest.memory, guest.ports.len()))
     }
 
     /// The I/O limits of a live guest's drive.
@@ -408,8 +413,8 @@ impl SimWorld {
             typed: Vec::new(),
             frozen: false,
             agent_hangs: false,
-            cpus: machine.cpus,
-            memory: machine.memory,
+            cpus: machine.current_cpus(),
+            memory: machine.current_memory(),
             transfer: None,
             mirrors: Mirrors::new(),
             partial: false,

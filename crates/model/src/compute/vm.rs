@@ -34,6 +34,7 @@ pub mod cloud_init;
 pub mod cpu;
 pub mod device;
 pub mod hardware;
+pub mod layout;
 pub mod live;
 pub mod migration;
 pub mod numa;
@@ -45,6 +46,7 @@ pub use cloud_init::CloudInit;
 pub use cpu::{Cpu, CpuModel, KvmCpu};
 pub use device::{Disk, Nic, PortForward, Protocol};
 pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
+pub use layout::Layout;
 pub use live::{LiveChange, StartedChange};
 pub use migration::{
     LeftoverFile, MigratingDisk, Migration, MigrationCleanup, MigrationMethod, MigrationMode,
@@ -171,6 +173,15 @@ pub struct VmSpec {
     pub cpu_model: CpuModel,
     #[serde(default = "default_memory")]
     pub memory: Bytes,
+    /// The most CPUs that a running guest can get. New VMs default to four times `cpus`, and at
+    /// least 8. A VM without it changes its CPUs, memory and NICs only when it restarts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 1024)]
+    pub max_cpus: Option<u32>,
+    /// The most memory that a running guest can get. New VMs default to four times `memory`, and
+    /// at least 16 GiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_memory: Option<Bytes>,
     #[serde(default)]
     pub numa: NumaPolicy,
     /// Pin each virtual CPU to a dedicated physical CPU that no other VM uses.
@@ -181,7 +192,7 @@ pub struct VmSpec {
     pub image: Option<ImageName>,
     /// In boot order.
     #[serde(default)]
-    #[schema(max_items = 16)]
+    #[schema(max_items = 64)]
     pub disks: Vec<Disk>,
     /// Absent on creation means one NIC on the default network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -212,7 +223,7 @@ pub struct VmSpec {
     /// Boot order, as names of disks and CD-ROM drives. Unlisted devices follow: disks first, then
     /// CD-ROM drives, each in spec order.
     #[serde(default)]
-    #[schema(max_items = 20)]
+    #[schema(max_items = 68)]
     pub boot: Vec<String>,
     /// Placement groups that the VM belongs to.
     #[serde(default)]
@@ -241,6 +252,8 @@ impl Default for VmSpec {
             cpus: default_cpus(),
             cpu_model: CpuModel::default(),
             memory: default_memory(),
+            max_cpus: None,
+            max_memory: None,
             numa: NumaPolicy::default(),
             pinned: false,
             image: None,

@@ -350,7 +350,15 @@ impl Actor {
     ) -> Result<(), CommitError> {
         let stored = vm.status.runtime.as_ref();
         let starts = matches!(then, Step::Do(Effect::Start { .. }));
-        let attaches = matches!(then, Step::Do(Effect::Hotplug(LiveChange::Attach(_))));
+        let attaches = matches!(
+            then,
+            Step::Do(Effect::Hotplug(
+                LiveChange::Attach(_)
+                    | LiveChange::Cpus(_)
+                    | LiveChange::Memory(_)
+                    | LiveChange::Nics(_)
+            ))
+        );
         // A halted guest may since have been started on, or migrated to, another node.
         let rolls_back = matches!(then, Step::Do(Effect::RollBack));
         let resumes = rolls_back || matches!(then, Step::Do(Effect::Resume)) && runtime.leased;

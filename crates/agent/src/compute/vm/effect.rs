@@ -123,6 +123,7 @@ async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
     let machine = machine::build(node, state, key, vm, paused || lease.needed).await?;
     let machine = Machine { cpu: machine::cpu(runtime), ..machine };
     let machine = Machine { platform: super::platform::recorded(runtime), ..machine };
+    let machine = machine::with_slots(machine, runtime.hardware.as_ref());
     for bridge in machine.nics.iter().filter_map(|nic| nic.bridge.as_deref()) {
         bridges::check(node, bridge).await?;
     }
@@ -269,6 +270,7 @@ mod tests {
             tpm: false,
             paused: false,
             incoming: false,
+            slots: None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Applies one hot-plug change to a live guest.
 
-use novacron_driver::Hotplug;
+use novacron_driver::{Hotplug, Machine};
 use novacron_model::compute::vm::{Disk, LiveChange};
 use novacron_model::{Error, Result};
 use uuid::Uuid;
@@ -15,7 +15,7 @@ pub(super) fn volume(context: EffectContext<'_>, change: &LiveChange) -> Option<
             let volume = machine::volume_of(context.state, context.key, disk).ok()?;
             Some(volume.meta.uid)
         }
-        LiveChange::Medium(_) | LiveChange::Ports { .. } => None,
+        _ => None,
     }
 }
 
@@ -36,6 +36,17 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             let (ends, begins) = (machine::forwards(ends), machine::forwards(begins));
             hotplug.change_forwards(live_handle(context)?, *nic, &ends, &begins).await
         }
+        LiveChange::Cpus(_) => {
+            hotplug.set_cpus(live_handle(context)?, &machine_after(context, change)?).await
+        }
+        LiveChange::Memory(_) => {
+            hotplug.set_memory(live_handle(context)?, &machine_after(context, change)?).await
+        }
+        LiveChange::Nics(nics) => {
+            let before = context.runtime.hardware.as_ref().map_or(0, |it| it.nics.len());
+            let machine = machine_after(context, change)?;
+            hotplug.set_nics(live_handle(context)?, &machine, before.min(nics.len())).await
+        }
     }
 }
 
@@ -45,7 +56,22 @@ async fn attach(context: EffectContext<'_>, hotplug: &dyn Hotplug, disk: &Disk) 
     let EffectContext { node, key, vm, .. } = context;
     let drive = machine::drive(node, &state, key, vm, disk).await?;
     claim::record(node, &state, key, vm, std::slice::from_ref(disk)).await?;
-    hotplug.attach(live_handle(context)?, &drive).await
+    if context.runtime.hardware.as_ref().is_none_or(|hardware| hardware.layout.is_none()) {
+        return hotplug.attach(live_handle(context)?, &drive).await;
+    }
+    let machine = machine_after(context, &LiveChange::Attach(disk.clone()))?;
+    hotplug.attach_in_slot(live_handle(context)?, &machine, &drive).await
+}
+
+/// The running guest as it will be after the change, without its storage.
+fn machine_after(context: EffectContext<'_>, change: &LiveChange) -> Result<Machine> {
+    let EffectContext { node, state, key, vm, runtime, .. } = context;
+    let mut hardware = runtime.hardware.clone().unwrap_or_else(|| vm.spec.hardware());
+    hardware.apply_change(change);
+    let mut changed = vm.clone();
+    changed.spec.revert_to(&hardware);
+    let machine = machine::without_storage(node, state, key, &changed)?;
+    Ok(machine::with_slots(machine, Some(&hardware)))
 }
 
 fn unsupported() -> Error {

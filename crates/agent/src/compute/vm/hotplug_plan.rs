@@ -9,20 +9,31 @@
 //! `hardware` lists a disk until its detach completes, and `plugging` names a disk before its
 //! attach starts, so a guest never has a volume open that neither names. `begun` lists media and
 //! port forwards that are being changed. If the daemon stops midway, the next one reapplies them,
-//! even if the spec has been reverted.
+//! even if the spec has been reverted. The hardware's layout does the same for CPUs, memory
+//! and NICs.
 
 use std::time::Duration;
 
 use novacron_model::compute::vm::{
-    Disk, Hardware, LiveChange, RefusedChange, Runtime, StartedChange,
+    Disk, Hardware, Layout, LiveChange, NumaPolicy, RefusedChange, Runtime, StartedChange,
 };
-use novacron_model::{Code, Error};
+use novacron_model::{Code, Error, Object, Vm};
 
 use super::view::{ActorState, Disks, RejectedChanges, View};
 
 /// Retry delay, doubled with each refusal. A guest may release a disk long after the request.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 const RETRY_DELAY_MAX: Duration = Duration::from_mins(10);
+
+/// The layout of a guest that starts now.
+pub fn boot_layout(vm: &Object<Vm>) -> Option<Layout> {
+    let cells = vm.status.placement.as_ref().map_or(0, |placement| placement.cells.len());
+    Layout::at_boot(&vm.spec, vm.spec.numa == NumaPolicy::Strict && cells > 1)
+}
+
+fn layout_mut(runtime: &mut Runtime) -> Option<&mut Layout> {
+    runtime.hardware.as_mut()?.layout.as_mut()
+}
 
 /// Returns the next change and announces it in `runtime`.
 pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange> {
@@ -47,6 +58,9 @@ pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange>
     let change = changes.into_iter().find(is_allowed)?;
     if let LiveChange::Attach(disk) = &change {
         runtime.plugging = Some(disk.clone());
+    }
+    if let Some(layout) = layout_mut(runtime) {
+        layout.begin(&change);
     }
     if let Some(begun) = StartedChange::of(&change) {
         runtime.begun.retain(|other| other.device() != begun.device());
@@ -158,9 +172,16 @@ pub fn record_result(
             local_state.refused.entry(device).or_insert(refused).rolled_back_at = Some(view.uptime);
             if error.is_none() {
                 runtime.plugging = None;
+                if let Some(layout) = layout_mut(runtime) {
+                    layout.release_slot(&change.device());
+                }
             }
         }
         Some(error) => {
+            // The driver has changed nothing, and will not before the next start.
+            if let Some(layout) = layout_mut(runtime).filter(|_| error.code == Code::Unsupported) {
+                layout.changing.retain(|changing| *changing != device);
+            }
             let before = runtime.refused.iter().find(|refused| refused.device == device);
             let again = before.is_some_and(|refused| refused.generation == view.vm.meta.generation);
             let count = local_state

@@ -3,9 +3,9 @@
 
 use std::path::PathBuf;
 
-use novacron_driver::Machine;
 use novacron_driver::{Boot, CdromDrive, Drive, Forward, NicPort, PRIVILEGED_PORTS};
-use novacron_model::compute::vm::{Cdrom, Cpu, Disk, Nic, PortForward, Runtime, VmSpec};
+use novacron_driver::{HotplugSlots, Machine};
+use novacron_model::compute::vm::{Cdrom, Cpu, Disk, Hardware, Nic, PortForward, Runtime, VmSpec};
 use novacron_model::storage::image::ImageKind;
 use novacron_model::{Error, Image, Name, Network, Object, Result, Vm, Volume, network};
 use novacron_store::{Key, Snapshot, object};
@@ -19,6 +19,10 @@ use crate::node::{Node, project_of};
 use crate::storage::image::replicate;
 use crate::storage::volume::backing;
 use crate::storage::volume_clone;
+
+/// Linux reserves 64 MiB for 32-bit DMA if memory can appear above 4 GiB. Virtual devices do not
+/// use it, so a directly booted kernel is told to reserve 4 MiB.
+const SMALL_BOUNCE_BUFFER: &str = "swiotlb=2048";
 
 /// The disks of a VM that are not ready here, in their order.
 pub(crate) fn unready(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Vec<Unready> {
@@ -93,6 +97,23 @@ pub(crate) async fn build(
     vm: &Object<Vm>,
     paused: bool,
 ) -> Result<Machine> {
+    Ok(Machine {
+        boot: boot(node, state, key, vm).await?,
+        drives: drives(node, state, key, vm, &vm.spec.disks).await?,
+        cdroms: cdroms(node, state, key, vm).await?,
+        cidata: cidata(node, key, vm).await?,
+        paused,
+        ..without_storage(node, state, key, vm)?
+    })
+}
+
+/// The part of a machine that does not depend on files.
+pub(super) fn without_storage(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    vm: &Object<Vm>,
+) -> Result<Machine> {
     let placement = vm.status.placement.clone().unwrap_or_default();
     Ok(Machine {
         uid: vm.meta.uid,
@@ -104,17 +125,38 @@ pub(crate) async fn build(
         memory: vm.spec.memory,
         cells: affinity::cells(&node.config.host.cells, vm),
         affinity: affinity::for_new_guest(node, state, vm),
-        boot: boot(node, state, key, vm).await?,
-        drives: drives(node, state, key, vm, &vm.spec.disks).await?,
-        cdroms: cdroms(node, state, key, vm).await?,
-        cidata: cidata(node, key, vm).await?,
+        boot: Boot::Firmware,
+        drives: Vec::new(),
+        cdroms: Vec::new(),
+        cidata: None,
         nics: nics(state, key, vm, vm.spec.nics.as_deref().unwrap_or_default())?,
         preset: vm.spec.preset,
         firmware: vm.spec.firmware,
         tpm: vm.spec.tpm,
-        paused,
+        paused: false,
         incoming: false,
+        slots: None,
     })
+}
+
+/// Gives a machine the hot-plug slots of its guest's hardware, if that has any.
+pub(super) fn with_slots(mut machine: Machine, hardware: Option<&Hardware>) -> Machine {
+    let Some(hardware) = hardware else { return machine };
+    let Some(layout) = hardware.layout.clone() else { return machine };
+    (machine.cpus, machine.memory) = (layout.boot_cpus, layout.boot_memory);
+    if let [only] = &mut machine.cells[..] {
+        (only.cpus, only.memory) = (layout.boot_cpus, layout.boot_memory);
+    }
+    let max_cpus = hardware.max_cpus.filter(|_| !layout.fixed_size).unwrap_or(machine.cpus);
+    let max_memory = hardware.max_memory.filter(|_| !layout.fixed_size).unwrap_or(machine.memory);
+    if let Boot::Kernel { cmdline, .. } = &mut machine.boot
+        && max_memory > machine.memory
+    {
+        // First, so that the image's own setting overrides it.
+        *cmdline = format!("{SMALL_BOUNCE_BUFFER} {cmdline}");
+    }
+    machine.slots = Some(HotplugSlots { cpus: hardware.cpus, max_cpus, max_memory, layout });
+    machine
 }
 
 /// A drive's place in the boot order, from 1: those that the spec names, then disks, then CD-ROMs.

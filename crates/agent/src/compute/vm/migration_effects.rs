@@ -35,6 +35,8 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
     let cpu = vm.status.runtime.as_ref().and_then(machine::cpu);
     let platform = super::platform::for_incoming(node, state, vm);
     let machine = Machine { cpu, platform, incoming: true, ..machine };
+    let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    let machine = machine::with_slots(machine, hardware);
     claim::check(node, state, key, &incoming).await?;
     let handle = node.config.hypervisor.ensure(&machine).await?;
     if lease.needed {

@@ -181,7 +181,8 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
             runtime.failure = None;
             let cpu = view.cpu.cloned();
             let platform = view.platform.cloned();
-            runtime.hardware = Some(Hardware { cpu, platform, ..view.vm.spec.hardware() });
+            let layout = super::hotplug_plan::boot_layout(view.vm);
+            runtime.hardware = Some(Hardware { cpu, platform, layout, ..view.vm.spec.hardware() });
             runtime.done.restart = view.vm.status.orders.restart;
             let paused = view.vm.spec.run == Run::Paused;
             Decision { runtime, then: Step::Do(Effect::Start { paused }) }

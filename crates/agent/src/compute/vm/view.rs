@@ -301,6 +301,11 @@ impl fmt::Display for Effect {
                 None => write!(f, "empty drive {}", cdrom.name),
             },
             Self::Hotplug(LiveChange::Ports { nic, .. }) => write!(f, "change ports of NIC {nic}"),
+            Self::Hotplug(LiveChange::Cpus(cpus)) => write!(f, "change to {cpus} CPUs"),
+            Self::Hotplug(LiveChange::Memory(dimms)) => {
+                write!(f, "change to {} memory modules", dimms.len())
+            }
+            Self::Hotplug(LiveChange::Nics(nics)) => write!(f, "change to {} NICs", nics.len()),
             Self::CleanUp | Self::CleanUpSource => f.write_str("clean up local state"),
             Self::StartIncoming => f.write_str("wait for the guest from another node"),
             Self::MeasureMigration => f.write_str("measure dirty rate and link throughput"),

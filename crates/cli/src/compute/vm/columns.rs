@@ -32,6 +32,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Firmware", firmware),
     Column::detail("CPU model", hardware::cpu),
     Column::detail("Machine type", hardware::machine_type),
+    Column::detail("Hot-plug", hardware::hotplug_limits),
     Column::detail("TPM", tpm),
     Column::detail("Boot order", |vm| text(&vm.spec.boot)),
     Column::detail("Groups", |vm| text(&vm.spec.groups)),

@@ -2,11 +2,11 @@
 
 use clap::{Args, ValueEnum};
 use novacron_model::compute::vm::Pending;
-use novacron_model::{Object, Vm};
+use novacron_model::{Bytes, Object, Vm};
 use serde_json::{Value, json};
 
 use super::NOUN;
-use crate::args::put;
+use crate::args::{memory_size, put, whole_mib};
 use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::Session;
@@ -26,6 +26,12 @@ pub struct HardwareArgs {
     /// CPU model: the features common to all nodes (baseline), or all features of the host
     #[arg(long, value_enum)]
     pub cpu_model: Option<CpuModel>,
+    /// Most CPUs that the running guest can get [default: 4 times --cpus, at least 8]
+    #[arg(long, value_name = "N")]
+    pub max_cpus: Option<u32>,
+    /// Most memory that the running guest can get [default: 4 times --memory, at least 16GiB]
+    #[arg(long, value_name = "SIZE", value_parser = memory_size)]
+    pub max_memory: Option<Bytes>,
     /// Add a virtual TPM 2.0
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub tpm: Option<bool>,
@@ -89,6 +95,12 @@ pub fn machine_type(vm: &Object<Vm>) -> String {
     platform.map(|platform| platform.machine_type.clone()).unwrap_or_default()
 }
 
+/// Formats the hot-plug limits: `up to 8 CPUs and 16 GiB`; empty for a VM without them.
+pub fn hotplug_limits(vm: &Object<Vm>) -> String {
+    let limits = vm.spec.max_cpus.zip(vm.spec.max_memory);
+    text(&limits.map(|(cpus, memory)| format!("up to {cpus} CPUs and {memory}")))
+}
+
 /// Formats the changes that wait for a restart, one per line; empty if there are none.
 pub fn format_pending(changes: &[Pending]) -> String {
     lines(changes.iter().map(|change| match &change.reason {
@@ -103,6 +115,8 @@ impl HardwareArgs {
         put(spec, "preset", self.preset.as_ref().map(api_name));
         put(spec, "firmware", self.firmware.as_ref().map(api_name));
         put(spec, "cpu_model", self.cpu_model.as_ref().map(api_name));
+        put(spec, "max_cpus", self.max_cpus);
+        put(spec, "max_memory", self.max_memory.map(whole_mib));
         put(spec, "tpm", self.tpm);
         put(spec, "boot", Some(self.boot.as_slice()).filter(|boot| !boot.is_empty()));
         put(spec, "protected", self.protected);

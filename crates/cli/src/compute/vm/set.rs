@@ -1,18 +1,27 @@
 //! `novacron set`: changes a VM. Changes apply live where the guest supports it, otherwise at the
 //! next start.
 
+use std::time::{Duration, Instant};
+
 use clap::Args;
-use novacron_model::Bytes;
+use novacron_model::compute::vm::{LiveChange, VmState};
 use novacron_model::request::PortText;
+use novacron_model::{Bytes, Object, Vm};
 use serde_json::{Value, json};
 
 use super::cloud_init::CloudInitArgs;
 use super::ha::HaArgs;
 use super::{NOUN, create, hardware, placement};
 use crate::args::{LabelArgs, memory_size, put, typed, whole_mib};
-use crate::failure::Result;
+use crate::decode::decode;
+use crate::failure::{Failure, Result};
+use crate::output;
 use crate::session::Session;
 use crate::verbs::set;
+
+const HOTPLUG_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_FIRST: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Args)]
 pub struct SetArgs {
@@ -39,6 +48,12 @@ pub struct SetArgs {
     /// Remove all port forwards from the first NIC
     #[arg(long, conflicts_with = "ports")]
     no_ports: bool,
+    /// Add a NIC on this network; may be repeated
+    #[arg(long = "add-nic", value_name = "NETWORK")]
+    add_nics: Vec<String>,
+    /// Remove the NIC with this index, counted from 0; only the last is removed without a restart
+    #[arg(long, value_name = "INDEX")]
+    remove_nic: Option<usize>,
     #[command(flatten)]
     hardware: hardware::HardwareArgs,
     /// Eject the ISOs from all CD-ROM drives
@@ -76,7 +91,8 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     }
     let media = args.eject || !args.hardware.isos.is_empty();
     let ports = args.no_ports || !args.ports.is_empty();
-    let lists = media || ports || args.network.is_some();
+    let nic_count = args.remove_nic.is_some() || !args.add_nics.is_empty();
+    let lists = media || ports || nic_count || args.network.is_some();
     if !lists && args.placement.is_empty() {
         args.placement.put(&mut spec, None);
     } else {
@@ -96,15 +112,66 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
             }
             spec["nics"] = nics(vm["spec"].get("nics"), nic);
         }
+        if nic_count {
+            let current = spec.get("nics").or(vm["spec"].get("nics"));
+            spec["nics"] = resized_nics(current, args.remove_nic, &args.add_nics)?;
+        }
     }
-    set::set(session, &NOUN, &args.name, &args.labels, spec).await?;
+    let resizes = nic_count || args.cpus.is_some() || args.memory.is_some();
+    let mut vm = set::patch(session, &NOUN, &args.name, &args.labels, spec).await?;
+    if resizes {
+        vm = wait_for_hotplug(session, &args.name, vm).await?;
+    }
+    set::report(session, &NOUN, &args.name, &vm)?;
     if changes_cloud_init && session.is_table() {
-        crate::output::note(
+        output::note(
             "cloud-init applies most settings at the first boot only; if the guest has booted \
              before, run `cloud-init clean` in it, then stop and start the VM",
         );
     }
     Ok(())
+}
+
+/// Waits until the guest has accepted or refused the new CPUs, memory and NICs.
+async fn wait_for_hotplug(session: &Session, name: &str, mut vm: Value) -> Result<Value> {
+    let (started, mut pause) = (Instant::now(), POLL_FIRST);
+    while decode::<Object<Vm>>(&vm).is_ok_and(|vm| is_resizing(&vm)) {
+        if started.elapsed() > HOTPLUG_TIMEOUT {
+            output::note(format!("the guest is still being changed; see `novacron show {name}`"));
+            break;
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 5 / 4).min(POLL_MAX);
+        vm = session.read(&NOUN, name).await?;
+    }
+    Ok(vm)
+}
+
+/// Whether a change to the CPUs, memory or NICs of the running guest has not been tried yet.
+fn is_resizing(vm: &Object<Vm>) -> bool {
+    let Some(runtime) = &vm.status.runtime else { return false };
+    let Some(hardware) = &runtime.hardware else { return false };
+    let is_open = |change: &LiveChange| {
+        let mut refusals = runtime.refused.iter().filter(|it| it.generation >= vm.meta.generation);
+        matches!(change, LiveChange::Cpus(_) | LiveChange::Memory(_) | LiveChange::Nics(_))
+            && !refusals.any(|refused| refused.device == change.device())
+    };
+    matches!(runtime.state, VmState::Starting | VmState::Running | VmState::Paused)
+        && hardware.live_changes(&vm.spec.hardware()).iter().any(is_open)
+}
+
+/// Removes one NIC, then adds one for each network.
+fn resized_nics(current: Option<&Value>, remove: Option<usize>, add: &[String]) -> Result<Value> {
+    let mut nics = current.and_then(Value::as_array).cloned().unwrap_or_default();
+    if let Some(index) = remove {
+        if index >= nics.len() {
+            let hint = format!("it has {} NICs, counted from 0", nics.len());
+            return Err(Failure::usage(format!("the VM has no NIC {index}")).hint(hint));
+        }
+        nics.remove(index);
+    }
+    nics.extend(add.iter().map(|network| json!({"network": network})));
+    Ok(Value::Array(nics))
 }
 
 /// Applies `settings` to the first NIC, creating it if the VM has none.

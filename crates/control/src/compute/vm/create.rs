@@ -23,6 +23,7 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
     }
     check::round_memory(&mut spec);
     check::size(request.state, &spec)?;
+    super::max_size::for_new_vm(request.state, &mut spec)?;
     // A guest created from an image always gets cloud-init data, at least its host name.
     if spec.image.is_some() {
         spec.cloud_init.get_or_insert_default();

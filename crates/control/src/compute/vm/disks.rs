@@ -13,7 +13,7 @@ use crate::index::Row;
 use crate::storage::pending_image::is_awaited;
 use crate::storage::volume;
 
-pub(super) const DISKS_MAX: usize = 16;
+pub(super) const DISKS_MAX: usize = 64;
 /// A virtio disk's serial number has 20 bytes (VIRTIO 1.2, `VIRTIO_BLK_ID_BYTES`).
 pub(super) const NAME_BYTES_MAX: usize = 20;
 

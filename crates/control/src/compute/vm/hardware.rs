@@ -16,6 +16,8 @@ use crate::index::{self, Row, row};
 use crate::reference;
 
 const CDROMS_MAX: usize = 4;
+/// The limit that nodes before cluster version 4 enforce.
+const DISKS_WITHOUT_HOTPLUG: usize = 16;
 const NOTES_BYTES_MAX: usize = 8 << 10;
 
 /// The checks that need only the spec.
@@ -29,6 +31,11 @@ pub(super) fn check(spec: &VmSpec) -> Result<()> {
         return Err(Error::invalid("spec.cdroms", message));
     }
     disks::check_names(&spec.disks)?;
+    if spec.disks.len() > DISKS_WITHOUT_HOTPLUG && !spec.supports_hotplug() {
+        let message = format!("a VM without max_cpus has at most {DISKS_WITHOUT_HOTPLUG} disks");
+        return Err(Error::invalid("spec.disks", message)
+            .hint("set --max-cpus to give it the current virtual hardware, then restart it"));
+    }
     let mut names: BTreeSet<&str> = spec.disks.iter().map(|disk| disk.name.as_str()).collect();
     for (n, cdrom) in spec.cdroms.iter().enumerate() {
         if cdrom.name.as_str().len() > disks::NAME_BYTES_MAX {
@@ -170,6 +177,7 @@ pub(super) fn resolve_hardware(
 /// Whether the guest matches the spec according to `same`, or is not running.
 fn guest_matches(vm: &Object<Vm>, same: impl Fn(&Hardware, &Hardware) -> bool) -> bool {
     let actual = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    let actual = actual.filter(|actual| !actual.is_changing());
     !is_live(vm) || actual.is_some_and(|actual| same(actual, &vm.spec.hardware()))
 }
 
@@ -206,10 +214,17 @@ pub(super) fn running_hardware(vm: &Object<Vm>) -> Option<Hardware> {
     Some(runtime.hardware.clone().unwrap_or_else(|| vm.spec.hardware()))
 }
 
+/// The CPUs and memory that the running guest may have, including an unfinished hot-plug.
+pub(super) fn size_in_use(vm: &Object<Vm>) -> Option<(u32, Bytes)> {
+    let running = running_hardware(vm)?;
+    let asked = if running.is_changing() { vm.spec.hardware() } else { running.clone() };
+    Some((running.cpus.max(asked.cpus), running.memory.max(asked.memory)))
+}
+
 /// The resources needed for this spec while the current guest is still running.
 pub(super) fn required_resources(vm: &Object<Vm>, spec: &VmSpec) -> ResourceRequest {
-    let (running, requested) = (running_hardware(vm), ResourceRequest::of(spec));
-    let (cpus, memory) = running.map_or((0, Bytes(0)), |running| (running.cpus, running.memory));
+    let requested = ResourceRequest::of(spec);
+    let (cpus, memory) = size_in_use(vm).unwrap_or_default();
     ResourceRequest {
         cpus: requested.cpus.max(cpus),
         memory: requested.memory.max(memory),

@@ -19,7 +19,17 @@ use crate::tenancy::quota;
 pub(super) fn update(
     request: &mut Request<'_>,
     old: &Object<Vm>,
+    new: Object<Vm>,
+) -> Result<Admitted> {
+    update_spec(request, old, new, true)
+}
+
+/// Without `fill_limits`, `max_cpus` and `max_memory` are taken as they are, even if absent.
+fn update_spec(
+    request: &mut Request<'_>,
+    old: &Object<Vm>,
     mut new: Object<Vm>,
+    fill_limits: bool,
 ) -> Result<Admitted> {
     check_not_deleting_or_migrating(old)?;
     check_immutable(old, &new)?;
@@ -42,6 +52,9 @@ pub(super) fn update(
         check_quota_shrink(request, old, &new.spec)?;
         resize(request, &mut txn, &project, old, &new)?;
     }
+    if fill_limits {
+        super::max_size::for_update(request.state, &old.spec, &mut new.spec)?;
+    }
     let rows = hardware::changed_rows(request, &mut txn, &project, old, &mut new)?;
     if old.spec.run != new.spec.run {
         handle_run_change(request, &mut txn, &project, old, &new)?;
@@ -63,11 +76,9 @@ fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
 /// Quotas count specs, so shrinking the spec of a running guest would release quota that is still
 /// in use.
 fn check_quota_shrink(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
-    let running = hardware::running_hardware(old).unwrap_or_else(|| old.spec.hardware());
-    let shrinks = [
-        (QuotaResource::Cpus, new.cpus < running.cpus),
-        (QuotaResource::Memory, new.memory < running.memory),
-    ];
+    let (cpus, memory) = hardware::size_in_use(old).unwrap_or((old.spec.cpus, old.spec.memory));
+    let shrinks =
+        [(QuotaResource::Cpus, new.cpus < cpus), (QuotaResource::Memory, new.memory < memory)];
     for (resource, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
         if quota::is_limited(request.state, old, resource) {
             let message =
@@ -172,5 +183,5 @@ pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
         let message = format!("VM \"{}\" has no pending changes", vm.name());
         return Err(Error::conflict(message));
     }
-    update(request, vm, new)
+    update_spec(request, vm, new, false)
 }

@@ -11,7 +11,7 @@ use super::{Args, SPARE_PORTS, SPARE_SLOT, root_port, text};
 use novacron_driver::{CdromDrive, Drive};
 
 /// Disks beyond this share one SCSI controller: each virtio-blk disk takes a PCI slot.
-const BLK_DISKS: usize = 12;
+pub(super) const BLK_DISKS: usize = 12;
 /// The number of functions of one PCI slot.
 const FUNCTIONS: usize = 8;
 /// Ports per AHCI controller; q35 has one controller built in.
@@ -32,6 +32,8 @@ impl Args {
         if drive.bus == DiskBus::Sata {
             device["driver"] = json!("ide-hd");
             device["bus"] = json!(self.sata_port());
+        } else if self.slots.is_some() {
+            self.place_disk(index, &mut device);
         } else if index < BLK_DISKS {
             device["driver"] = json!("virtio-blk-pci");
             if let Some(port) = index.checked_sub(1) {
@@ -72,7 +74,9 @@ impl Args {
             }),
         );
         let mut device = json!({"driver": "virtio-blk-pci", "drive": "cidata", "serial": "cidata"});
-        if disks > 1 {
+        if self.slots.is_some() {
+            super::slots::place_cidata(&mut device);
+        } else if disks > 1 {
             let chassis = SPARE_PORTS + 1 + BLK_DISKS;
             self.json("-device", root_port("last", chassis, SPARE_SLOT.into(), SPARE_PORTS));
             device["bus"] = json!("last");

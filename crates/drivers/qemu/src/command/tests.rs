@@ -29,6 +29,7 @@ fn machine() -> Machine {
         tpm: false,
         paused: false,
         incoming: false,
+        slots: None,
     }
 }
 

@@ -104,6 +104,7 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         tpm,
         paused: false,
         incoming: false,
+        slots: None,
     }
 }
 

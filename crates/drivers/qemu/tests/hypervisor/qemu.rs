@@ -73,6 +73,7 @@ impl Qemu {
             tpm: false,
             paused: false,
             incoming: false,
+            slots: None,
         }
     }
 }

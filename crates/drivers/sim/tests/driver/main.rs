@@ -60,6 +60,7 @@ impl Fixture for Sim {
             tpm: false,
             paused: false,
             incoming: false,
+            slots: None,
         }
     }
 

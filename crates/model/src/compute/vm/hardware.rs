@@ -8,8 +8,9 @@ use utoipa::ToSchema;
 
 use super::cpu::{Cpu, CpuModel};
 use super::device::{Disk, Nic};
+use super::layout::{self, Layout};
 use super::platform::Platform;
-use super::{Runtime, VmSpec, VmState};
+use super::{LiveChange, Runtime, VmSpec, VmState};
 use crate::name::Name;
 use crate::units::Bytes;
 
@@ -108,6 +109,13 @@ pub struct Hardware {
     pub cdroms: Vec<Cdrom>,
     #[serde(default)]
     pub nics: Vec<Nic>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_cpus: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_memory: Option<Bytes>,
+    /// Absent if the guest was started without CPU, memory and NIC hot-plug.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layout: Option<Layout>,
 }
 
 /// A spec change that is not yet applied to the running guest.
@@ -137,6 +145,9 @@ impl VmSpec {
             disks: self.disks.clone(),
             cdroms: self.cdroms.clone(),
             nics: self.nics.clone().unwrap_or_default(),
+            max_cpus: self.max_cpus,
+            max_memory: self.max_memory,
+            layout: None,
         }
     }
 
@@ -146,6 +157,7 @@ impl VmSpec {
         (self.cpus, self.memory, self.preset) = (running.cpus, running.memory, running.preset);
         (self.firmware, self.tpm, self.cpu_model) =
             (running.firmware, running.tpm, running.cpu_model);
+        (self.max_cpus, self.max_memory) = (running.max_cpus, running.max_memory);
         let (disks, cdroms) = (&self.disks, &self.cdroms);
         let drives = disks.iter().map(|disk| disk.name.as_str());
         let drives: Vec<_> = drives.chain(cdroms.iter().map(|cdrom| cdrom.name.as_str())).collect();
@@ -163,14 +175,19 @@ pub(super) fn pending(spec: &VmSpec, runtime: Option<&Runtime>) -> Vec<Pending> 
     let Some(current) = runtime.hardware.as_ref().filter(|_| live) else { return Vec::new() };
     let (mut converged, wanted) = (current.clone(), spec.hardware());
     let refused = |device: &str| runtime.refused.iter().find(|refused| refused.device == device);
-    for change in current.live_changes(&wanted) {
-        if refused(&change.device()).is_none() {
-            converged.apply_change(&change);
-        }
+    let is_accepted = |change: &LiveChange| refused(&change.device()).is_none();
+    while let Some(change) = converged.live_changes(&wanted).into_iter().find(is_accepted) {
+        converged.apply_change(&change);
     }
+    let reason = |device: String| match refused(&device) {
+        Some(refused) => Some(refused.error.message.clone()),
+        None if device == layout::CPUS => converged.cpus_obstacle(wanted.cpus),
+        None if device == layout::MEMORY => converged.memory_obstacle(wanted.memory),
+        None => None,
+    };
     let with_reason = |difference: Difference| Pending {
         field: format!("spec.{}", difference.field),
-        reason: difference.device.and_then(|device| Some(refused(&device)?.error.message.clone())),
+        reason: difference.device.and_then(reason),
         text: difference.text,
     };
     converged.differences(&wanted).into_iter().map(with_reason).collect()
@@ -191,7 +208,14 @@ impl Hardware {
     /// The changes needed to reach the `wanted` configuration.
     pub fn differences(&self, wanted: &Self) -> Vec<Difference> {
         let mut all = Vec::new();
-        let mut note = |field, text| all.push(Difference { field, device: None, text });
+        let mut note = |field: &'static str, text| {
+            let device = match field {
+                "cpus" => Some(layout::CPUS.to_owned()),
+                "memory" => Some(layout::MEMORY.to_owned()),
+                _ => None,
+            };
+            all.push(Difference { field, device, text });
+        };
         if self.cpus != wanted.cpus {
             note("cpus", format!("CPUs {} → {}", self.cpus, wanted.cpus));
         }
@@ -205,6 +229,16 @@ impl Hardware {
         }
         if self.memory != wanted.memory {
             note("memory", format!("memory {}", from_to(self.memory, wanted.memory)));
+        }
+        if let Some(max) = wanted.max_cpus.filter(|max| Some(*max) != self.max_cpus) {
+            note(
+                "max_cpus",
+                format!("maximum CPUs {} → {max}", self.max_cpus.unwrap_or(self.cpus)),
+            );
+        }
+        if let Some(max) = wanted.max_memory.filter(|max| Some(*max) != self.max_memory) {
+            let change = from_to(self.max_memory.unwrap_or(self.memory), max);
+            note("max_memory", format!("maximum memory {change}"));
         }
         if self.preset != wanted.preset {
             let (from, to) = (variant_name(&self.preset), variant_name(&wanted.preset));
@@ -242,7 +276,7 @@ fn nics(current: &[Nic], wants: &[Nic]) -> Option<Difference> {
     }
     if current.len() != wants.len() {
         let text = format!("NICs {} → {}", current.len(), wants.len());
-        return Some(Difference { field: "nics", device: None, text });
+        return Some(Difference { field: "nics", device: Some(layout::NICS.to_owned()), text });
     }
     let changed = current.iter().zip(wants).position(|(current, wants)| current != wants);
     let device = changed.map(super::live::nic_device);

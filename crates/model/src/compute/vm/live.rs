@@ -1,11 +1,13 @@
-//! Hardware changes that apply to a running guest: disk hot-plug, CD-ROM media changes and port
-//! forwards. All other changes wait for the next start.
+//! Hardware changes that apply to a running guest: disk hot-plug, CD-ROM media changes, port
+//! forwards and, with a [`layout`], CPUs, memory and NICs. Other changes wait for the next start.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::device::{Disk, Nic, PortForward};
 use super::hardware::{Cdrom, Hardware};
+use super::layout;
+use crate::units::Bytes;
 
 /// One change to a running guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +24,12 @@ pub enum LiveChange {
         begins: Vec<PortForward>,
         ports: Vec<PortForward>,
     },
+    /// The new CPU count.
+    Cpus(u32),
+    /// The new list of hot-plugged memory modules.
+    Memory(Vec<Bytes>),
+    /// The new list of NICs; it differs from the old one only at its end.
+    Nics(Vec<Nic>),
 }
 
 impl LiveChange {
@@ -30,6 +38,9 @@ impl LiveChange {
         match self {
             Self::Detach(disk) | Self::Attach(disk) => disk.name.to_string(),
             Self::Medium(cdrom) => cdrom.name.to_string(),
+            Self::Cpus(_) => layout::CPUS.to_owned(),
+            Self::Memory(_) => layout::MEMORY.to_owned(),
+            Self::Nics(_) => layout::NICS.to_owned(),
             Self::Ports { nic, .. } => nic_device(*nic),
         }
     }
@@ -56,12 +67,12 @@ impl StartedChange {
         }
     }
 
-    /// `None` for disk changes, which are recorded separately.
+    /// `None` for other changes, which are recorded separately.
     pub fn of(change: &LiveChange) -> Option<Self> {
         match change.clone() {
-            LiveChange::Attach(_) | LiveChange::Detach(_) => None,
             LiveChange::Medium(cdrom) => Some(Self::Medium(cdrom.name.to_string())),
             LiveChange::Ports { nic, ends, begins, .. } => Some(Self::Ports { nic, ends, begins }),
+            _ => None,
         }
     }
 }
@@ -87,6 +98,7 @@ impl Hardware {
             let pairs = self.nics.iter().zip(&wanted.nics).enumerate();
             changes.extend(pairs.filter_map(|(index, (old, desired))| ports(index, old, desired)));
         }
+        changes.extend(self.resize_steps(wanted));
         changes
     }
 
@@ -131,13 +143,21 @@ impl Hardware {
 
     /// Records a completed change.
     pub fn apply_change(&mut self, change: &LiveChange) {
+        if let Some(layout) = &mut self.layout {
+            layout.complete(change);
+            self.memory = layout.memory();
+        }
         match change {
+            LiveChange::Cpus(cpus) => self.cpus = *cpus,
+            LiveChange::Nics(nics) => self.nics.clone_from(nics),
             LiveChange::Detach(disk) => {
                 self.disks.retain(|old| !same_disk(old, disk));
                 self.boot.retain(|name| name != disk.name.as_str());
             }
-            LiveChange::Attach(disk) if has_disk(&self.disks, disk) => {}
-            LiveChange::Attach(disk) => self.disks.push(disk.clone()),
+            LiveChange::Attach(disk) if !has_disk(&self.disks, disk) => {
+                self.disks.push(disk.clone());
+            }
+            LiveChange::Attach(_) | LiveChange::Memory(_) => {}
             LiveChange::Medium(cdrom) => {
                 let drive = self.cdroms.iter_mut().find(|drive| drive.name == cdrom.name);
                 if let Some(drive) = drive {
@@ -171,7 +191,7 @@ fn ports(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
     Some(LiveChange::Ports { nic: index, ends, begins, ports: desired.ports.clone() })
 }
 
-fn same_nic(old: &Nic, desired: &Nic) -> bool {
+pub(super) fn same_nic(old: &Nic, desired: &Nic) -> bool {
     (&old.network, old.model) == (&desired.network, desired.model)
 }
 

@@ -83,7 +83,7 @@ impl Runtime {
 /// Why a hardware change could not be applied to the running guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusedChange {
-    /// Name of the drive, or `nic0` and so on.
+    /// Name of the drive, `nic0` and so on, `CPUs`, `RAM` or `NICs`.
     pub device: String,
     /// The generation that was tried.
     pub generation: u64,

@@ -127,7 +127,8 @@ fn uefi_and_tpm_state_survive_restarts_and_are_deleted_with_the_vm() {
 fn a_change_that_cannot_be_applied_live_waits_for_a_restart() {
     let daemon = Daemon::start();
     daemon.import_micro();
-    daemon.run(&["launch", "micro", "web", "--memory", "256MiB", "--cpus", "1"]);
+    let launch = ["launch", "micro", "web", "--memory", "256MiB", "--cpus", "1"];
+    daemon.run(&[&launch[..], &["--max-cpus", "1", "--max-memory", "256MiB"]].concat());
     let stderr_of = |args: &[&str]| {
         let output = daemon.cli(args);
         assert!(output.status.success(), "{output:?}");

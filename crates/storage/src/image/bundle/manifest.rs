@@ -15,7 +15,7 @@ const PLAIN_FORMAT: u32 = 1;
 
 /// Linux takes 2048 bytes with the final zero on x86 (`COMMAND_LINE_SIZE`).
 const CMDLINE_MAX: usize = 2047;
-const DISKS_MAX: usize = 16;
+const DISKS_MAX: usize = 64;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

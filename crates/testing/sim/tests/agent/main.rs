@@ -20,6 +20,7 @@ mod metrics;
 mod migrations;
 mod partial_view;
 mod recording_driver;
+mod resize;
 mod restarts;
 mod scale;
 mod schedules;

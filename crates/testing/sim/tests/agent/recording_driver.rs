@@ -267,6 +267,31 @@ impl Hotplug for RecordingDriver {
         sleep(LATENCY).await;
         self.driver.change_forwards(handle, nic, ends, begins).await
     }
+
+    async fn attach_in_slot(&self, handle: &Handle, _: &Machine, drive: &Drive) -> Result<()> {
+        self.attach(handle, drive).await
+    }
+
+    async fn set_cpus(&self, handle: &Handle, machine: &Machine) -> Result<()> {
+        sleep(LATENCY).await;
+        self.driver.set_cpus(handle, machine).await?;
+        sleep(LATENCY).await;
+        Ok(())
+    }
+
+    async fn set_memory(&self, handle: &Handle, machine: &Machine) -> Result<()> {
+        sleep(LATENCY).await;
+        self.driver.set_memory(handle, machine).await?;
+        sleep(LATENCY).await;
+        Ok(())
+    }
+
+    async fn set_nics(&self, handle: &Handle, machine: &Machine, keep: usize) -> Result<()> {
+        sleep(LATENCY).await;
+        self.driver.set_nics(handle, machine, keep).await?;
+        sleep(LATENCY).await;
+        Ok(())
+    }
 }
 
 #[async_trait]

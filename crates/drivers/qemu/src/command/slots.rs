@@ -1,0 +1,173 @@
+//! The virtual hardware of a guest with hot-plug slots. Every device that can come or go has an
+//! address that depends only on the guest's layout, and the same options whether it is present at
+//! start or hot-plugged, so a migration target can reproduce the guest.
+//!
+//! | slot of the hot-plug bridge | device |
+//! |---|---|
+//! | 1 to 8 | NICs 0 to 7 |
+//! | 9 to 19 | virtio-blk disks 1 to 11; disk 0 is on the root bus |
+//! | 30 | the SCSI controller, with disks 12 to 63 |
+//! | 31 | the cloud-init disk, so that guests enumerate it last |
+//!
+//! The spare `PCIe` root ports stay free for devices that need `PCIe`.
+
+use novacron_driver::{Drive, HotplugSlots, Machine};
+use novacron_model::compute::vm::layout::DIMM_SLOTS;
+use novacron_model::{Bytes, Error, Result};
+use novacron_network::Tap;
+use serde_json::{Value, json};
+
+use super::drives::BLK_DISKS;
+use super::{Args, backend};
+use crate::disk_io::DiskIo;
+
+pub(crate) const BRIDGE: &str = "hotplug";
+/// The bridge's slot on the root bus, below those of the root ports.
+const BRIDGE_ADDRESS: &str = "0x1c";
+const FIRST_NIC_SLOT: usize = 1;
+const LAST_NIC_SLOT: usize = 8;
+const SCSI_SLOT: usize = 30;
+const CIDATA_SLOT: usize = 31;
+/// The bridge's 32-bit window, which has space for eight e1000e NICs.
+const BRIDGE_WINDOW: Bytes = Bytes::mib(4);
+
+/// The options of a hot-plugged device.
+pub(crate) struct DeviceOptions {
+    /// The block node, network or memory backend.
+    pub backend: Value,
+    pub device: Value,
+}
+
+impl Args {
+    /// Adds the CPU and memory slots, the bridge, the SCSI controller and the balloon.
+    pub(super) fn hotplug_slots(&mut self, machine: &Machine) {
+        let Some(slots) = &machine.slots else { return };
+        self.slots = Some(slots.clone());
+        // Drives are numbered by their slots from here on.
+        let in_order = std::mem::take(&mut self.backends.disks);
+        for (drive, io) in machine.drives.iter().zip(in_order) {
+            let slot = slots.layout.slot_of(&drive.serial).unwrap_or_default();
+            let disks = &mut self.backends.disks;
+            disks.resize(disks.len().max(slot + 1), DiskIo::default());
+            disks[slot] = io;
+        }
+        // QEMU merges repeated `-smp` and `-m` options.
+        let HotplugSlots { cpus, max_cpus, max_memory, layout } = slots;
+        self.option("-smp", format!("cpus={cpus},maxcpus={max_cpus},sockets=1,threads=1"));
+        if *max_memory > machine.memory {
+            self.option("-m", format!("slots={DIMM_SLOTS},maxmem={}k", max_memory.0 / 1024));
+        }
+        for (slot, size) in layout.dimms.iter().enumerate() {
+            let dimm = dimm_options(machine, slot, *size);
+            self.json("-object", dimm.backend);
+            self.json("-device", dimm.device);
+        }
+        // Without its own hot-plug controller the bridge uses ACPI, which is immediate.
+        let bridge = json!({
+            "driver": "pci-bridge", "id": BRIDGE, "addr": BRIDGE_ADDRESS, "chassis_nr": 1,
+            "shpc": false, "mem-reserve": BRIDGE_WINDOW.0,
+        });
+        self.json("-device", bridge);
+        let mut scsi =
+            json!({"driver": "virtio-scsi-pci", "id": "scsi", "num_queues": layout.boot_cpus});
+        put_on_bridge(&mut scsi, SCSI_SLOT);
+        self.json("-device", scsi);
+        let balloon =
+            json!({"driver": "virtio-balloon-pci", "id": "balloon", "free-page-reporting": true});
+        self.json("-device", balloon);
+    }
+
+    /// The number of a drive in its block node's name and its address. Without slots, it is the
+    /// drive's `index`.
+    pub(super) fn disk_slot(&self, index: usize, drive: &Drive) -> Result<usize> {
+        let Some(slots) = &self.slots else { return Ok(index) };
+        let missing = || Error::internal(format!("disk \"{}\" has no slot", drive.serial));
+        slots.layout.slot_of(&drive.serial).ok_or_else(missing)
+    }
+
+    /// Sets the driver and the address of a virtio disk.
+    pub(super) fn place_disk(&self, slot: usize, device: &mut Value) {
+        if slot >= BLK_DISKS {
+            (device["driver"], device["bus"]) = (json!("scsi-hd"), json!("scsi.0"));
+            (device["scsi-id"], device["lun"]) = (json!(slot), json!(0));
+            return;
+        }
+        device["driver"] = json!("virtio-blk-pci");
+        // The default is the CPU count at start, which differs on a migration target.
+        device["num-queues"] = json!(self.slots.as_ref().map_or(1, |it| it.layout.boot_cpus));
+        if slot > 0 {
+            put_on_bridge(device, LAST_NIC_SLOT + slot);
+        }
+    }
+
+    pub(super) fn place_nic(&self, index: usize, device: &mut Value) {
+        if self.slots.is_some() {
+            device["id"] = json!(nic_id(index));
+            put_on_bridge(device, FIRST_NIC_SLOT + index);
+        }
+    }
+
+    /// The JSON value of the last `option` with this name.
+    fn last_json(&self, option: &str) -> Value {
+        let pair = self.items.windows(2).rfind(|pair| pair[0] == option);
+        pair.and_then(|pair| serde_json::from_str(pair[1].to_str()?).ok()).unwrap_or_default()
+    }
+
+    /// Empty arguments that describe devices as the command line of `machine` does.
+    fn for_hotplug(machine: &Machine) -> Self {
+        Self { slots: machine.slots.clone(), ..Self::default() }
+    }
+}
+
+pub(super) fn place_cidata(device: &mut Value) {
+    device["num-queues"] = json!(1);
+    put_on_bridge(device, CIDATA_SLOT);
+}
+
+fn put_on_bridge(device: &mut Value, slot: usize) {
+    (device["bus"], device["addr"]) = (json!(BRIDGE), json!(format!("{slot:#x}")));
+}
+
+pub(crate) fn nic_id(index: usize) -> String {
+    format!("nic{index}")
+}
+
+/// The ids of a memory module and of its backend.
+pub(crate) fn dimm_ids(slot: usize) -> (String, String) {
+    (format!("dimm{slot}"), format!("dimm{slot}-memory"))
+}
+
+/// A memory module, bound to the same host cells as the boot memory.
+pub(crate) fn dimm_options(machine: &Machine, slot: usize, size: Bytes) -> DeviceOptions {
+    let (id, memory) = dimm_ids(slot);
+    let mut options = match &machine.cells[..] {
+        [only] => backend(&memory, only),
+        _ => json!({"qom-type": "memory-backend-ram", "id": memory}),
+    };
+    options["size"] = json!(size.0);
+    let device = json!({"driver": "pc-dimm", "id": id, "memdev": memory, "slot": slot});
+    DeviceOptions { backend: options, device }
+}
+
+pub(crate) fn disk_options(machine: &Machine, drive: &Drive) -> Result<DeviceOptions> {
+    let mut args = Args::for_hotplug(machine);
+    let slot = args.disk_slot(0, drive)?;
+    args.backends.disks = vec![DiskIo::for_drive(drive); slot + 1];
+    args.drive(slot, drive)?;
+    let mut device = args.last_json("-device");
+    // A drive that was there at start may have the same place in the boot order.
+    if let Some(options) = device.as_object_mut() {
+        options.remove("bootindex");
+    }
+    Ok(DeviceOptions { backend: args.last_json("-blockdev"), device })
+}
+
+pub(crate) fn nic_options(
+    machine: &Machine,
+    index: usize,
+    tap: Option<&Tap>,
+) -> Result<DeviceOptions> {
+    let mut args = Args::for_hotplug(machine);
+    args.nic(index, &machine.nics[index], tap)?;
+    Ok(DeviceOptions { backend: args.last_json("-netdev"), device: args.last_json("-device") })
+}

@@ -1,0 +1,112 @@
+//! Adds and removes the CPUs and memory modules of a live guest, always at the end, so that a count
+//! and a list of sizes describe the result.
+
+use novacron_driver::Machine;
+use novacron_model::{Error, Result};
+use serde_json::{Value, json};
+
+use crate::command::slots::{dimm_ids, dimm_options};
+use crate::guest::Guest;
+
+/// A hot-plugged memory module.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Dimm {
+    /// The guest-physical address.
+    pub address: u64,
+    pub size: u64,
+}
+
+impl Guest {
+    /// Emulation must not remove CPUs: QEMU may abort then, or when the CPU is added again.
+    pub(super) async fn set_cpus(&self, machine: &Machine, can_remove: bool) -> Result<()> {
+        let (wanted, slots) = (machine.current_cpus() as usize, self.cpu_slots().await?);
+        if wanted > slots.len() {
+            return Err(Error::unsupported(format!("the guest has {} CPU slots", slots.len())));
+        }
+        for (index, slot) in slots.iter().enumerate().skip(wanted).rev() {
+            let Some(path) = slot["qom-path"].as_str() else { continue };
+            if !can_remove {
+                return Err(Error::unsupported("CPUs can be removed only under KVM"));
+            }
+            let is_gone = || async move {
+                Ok(self.cpu_slots().await?.get(index).is_none_or(|it| it["qom-path"].is_null()))
+            };
+            self.unplug(path, &format!("CPU {index}"), is_gone).await?;
+        }
+        let mut added = 0;
+        for (index, slot) in slots.iter().enumerate().take(wanted) {
+            if slot["qom-path"].is_null() {
+                let mut device = slot["props"].clone();
+                (device["driver"], device["id"]) = (slot["type"].clone(), json!(cpu_id(index)));
+                self.call("device_add", device).await?;
+                added += 1;
+            }
+        }
+        if let Some(affinity) = &machine.affinity {
+            self.set_affinity(affinity).await?;
+        }
+        if added > 0 {
+            self.online_cpus(wanted, added).await;
+        }
+        Ok(())
+    }
+
+    /// All CPU slots in order; an occupied one has a `qom-path`.
+    pub(super) async fn cpu_slots(&self) -> Result<Vec<Value>> {
+        let slots = self.call("query-hotpluggable-cpus", Value::Null).await?;
+        let mut slots = slots.as_array().cloned().unwrap_or_default();
+        slots.sort_by_key(|slot| slot["props"]["core-id"].as_u64());
+        Ok(slots)
+    }
+
+    pub(super) async fn set_memory(&self, machine: &Machine) -> Result<()> {
+        let wanted = machine.slots.as_ref().map_or(&[][..], |slots| &slots.layout.dimms);
+        let present = self.dimms().await?;
+        let kept =
+            present.iter().zip(wanted).take_while(|(dimm, size)| dimm.size == size.0).count();
+        // One slot more: an interrupted change may have left a backend without its module.
+        for slot in (kept..=present.len()).rev() {
+            self.remove_dimm(slot).await?;
+        }
+        for (slot, size) in wanted.iter().enumerate().skip(kept) {
+            let dimm = dimm_options(machine, slot, *size);
+            self.call("object-add", dimm.backend).await?;
+            if let Err(error) = self.call("device_add", dimm.device).await {
+                self.remove_dimm(slot).await?;
+                return Err(error);
+            }
+        }
+        self.online_memory().await;
+        Ok(())
+    }
+
+    /// Removes a module and frees its memory, if they exist.
+    async fn remove_dimm(&self, slot: usize) -> Result<()> {
+        let (device, memory) = &dimm_ids(slot);
+        if self.has_device(device).await? {
+            let is_gone = || async move { Ok(!self.has_device(device).await?) };
+            self.unplug(device, "the memory", is_gone).await?;
+        }
+        match self.call("object-del", json!({"id": memory})).await {
+            Err(error) if !error.message.contains("not found") => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// The memory modules in slot order, which is also the order of their addresses.
+    pub(super) async fn dimms(&self) -> Result<Vec<Dimm>> {
+        let devices = self.call("query-memory-devices", Value::Null).await?;
+        let dimm = |device: &Value| {
+            let data = &device["data"];
+            Some(Dimm { address: data["addr"].as_u64()?, size: data["size"].as_u64()? })
+        };
+        let mut dimms: Vec<Dimm> =
+            devices.as_array().into_iter().flatten().filter_map(dimm).collect();
+        dimms.sort_by_key(|dimm| dimm.address);
+        Ok(dimms)
+    }
+}
+
+pub(super) fn cpu_id(index: usize) -> String {
+    format!("cpu{index}")
+}

@@ -1,0 +1,63 @@
+//! Adds and removes the last NICs of a live guest.
+
+use std::os::fd::AsFd;
+
+use novacron_driver::Machine;
+use novacron_model::Result;
+use serde_json::json;
+
+use crate::Shared;
+use crate::command::slots::{nic_id, nic_options};
+use crate::guest::Guest;
+
+impl Guest {
+    pub(super) async fn set_nics(
+        &self,
+        host: &Shared,
+        machine: &Machine,
+        keep: usize,
+    ) -> Result<()> {
+        // NICs change one at a time, so an interrupted change leaves at most one more behind.
+        for index in (keep..=keep + 1).rev() {
+            self.remove_nic(index).await?;
+        }
+        for index in 0..machine.nics.len() {
+            if !self.has_device(&nic_id(index)).await? {
+                // The guest may have released the NIC late, which leaves its backend.
+                self.remove_nic(index).await?;
+                self.add_nic(host, machine, index).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_nic(&self, host: &Shared, machine: &Machine, index: usize) -> Result<()> {
+        let tap = host.tap(machine, index).await?;
+        let mut nic = nic_options(machine, index, tap.as_ref())?;
+        if let Some(tap) = tap {
+            let name = self.pass_socket("tap", tap.fd.as_fd()).await?;
+            nic.backend["fd"] = json!(name);
+            self.call_on_socket(&name, "netdev_add", nic.backend).await?;
+        } else {
+            self.call("netdev_add", nic.backend).await?;
+        }
+        if let Err(error) = self.call("device_add", nic.device).await {
+            self.remove_nic(index).await?;
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    /// Removes a NIC and its backend, if they exist. Its tap and port forwards go with the backend.
+    async fn remove_nic(&self, index: usize) -> Result<()> {
+        let device = &nic_id(index);
+        if self.has_device(device).await? {
+            let is_gone = || async move { Ok(!self.has_device(device).await?) };
+            self.unplug(device, &format!("NIC {index}"), is_gone).await?;
+        }
+        match self.call("netdev_del", json!({"id": format!("net{index}")})).await {
+            Err(error) if !error.message.contains("not found") => Err(error),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Brings hot-plugged CPUs and memory online through the guest agent. Some Linux distributions,
+//! such as Debian, leave them offline. Without an agent, or with one that lacks these commands (as
+//! on Windows, which needs none), nothing is done.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::compute::{Dimm, cpu_id};
+use crate::guest::Guest;
+use crate::qga::QgaError;
+
+/// How long the guest's kernel may take to notice a new device.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Movable memory can be unplugged, but the kernel cannot use it for itself. This much of it per
+/// byte of boot memory is safe; Linux's `auto-movable` policy has the same default.
+const MOVABLE_RATIO: u64 = 3;
+
+impl Guest {
+    /// Called when the agent starts or the guest resumes. Devices may have been added before, and
+    /// after a reboot the guest finds its memory modules offline again.
+    pub(crate) fn online_hotplugged(self: &Arc<Self>) {
+        if !self.agent_present() {
+            return;
+        }
+        let guest = Arc::clone(self);
+        tokio::spawn(async move {
+            guest.online_memory().await;
+            let slots = guest.cpu_slots().await.unwrap_or_default();
+            let paths: Vec<&str> = slots.iter().filter_map(|it| it["qom-path"].as_str()).collect();
+            let numbered = paths.iter().enumerate();
+            let added = numbered.filter(|(index, path)| path.ends_with(&cpu_id(*index))).count();
+            if added > 0 {
+                guest.online_cpus(paths.len(), added).await;
+            }
+        });
+    }
+
+    /// Brings the last `added` of `total` CPUs online.
+    pub(super) async fn online_cpus(&self, total: usize, added: usize) {
+        let online = async {
+            let mut cpus = self.list_when("guest-get-vcpus", |cpus| cpus.len() >= total).await?;
+            cpus.sort_by_key(|cpu| cpu["logical-id"].as_u64());
+            let new = cpus.iter().skip(total.saturating_sub(added));
+            // A call may set only some of the CPUs in its list, so each gets its own.
+            for cpu in new.filter(|cpu| cpu["online"] == false) {
+                let vcpus = json!([{"logical-id": cpu["logical-id"], "online": true}]);
+                self.agent("guest-set-vcpus", json!({"vcpus": vcpus})).await?;
+            }
+            Ok::<(), QgaError>(())
+        };
+        if let Err(error) = online.await {
+            tracing::debug!(uid = %self.handle.uid, %error, "new CPUs are left to the guest");
+        }
+    }
+
+    /// Brings the memory of all modules online.
+    pub(super) async fn online_memory(&self) {
+        let dimms = self.dimms().await.unwrap_or_default();
+        if let Err(error) = self.online_dimms(&dimms).await {
+            tracing::debug!(uid = %self.handle.uid, %error, "new memory is left to the guest");
+        }
+    }
+
+    async fn online_dimms(&self, dimms: &[Dimm]) -> Result<(), QgaError> {
+        let (Some(first), Some(last)) = (dimms.first(), dimms.last()) else { return Ok(()) };
+        let info = self.agent("guest-get-memory-block-info", Value::Null).await?;
+        let block_size = info["size"].as_u64().unwrap_or(0).max(1);
+        let (start, end) = (first.address / block_size, (last.address + last.size) / block_size);
+        let has_last =
+            |blocks: &[Value]| blocks.iter().any(|it| it["phys-index"] == end.saturating_sub(1));
+        let blocks = self.list_when("guest-get-memory-blocks", has_last).await?;
+        let offline = blocks.iter().filter(|block| block["online"] == false);
+        let mut offline: Vec<u64> = offline.filter_map(|it| it["phys-index"].as_u64()).collect();
+        offline.retain(|index| (start..end).contains(index));
+        offline.sort_unstable();
+        let sizes = self.call("query-memory-size-summary", Value::Null).await.unwrap_or_default();
+        let movable = movable_bytes(dimms, sizes["base-memory"].as_u64().unwrap_or(0)) / block_size;
+        for index in offline {
+            if index < start + movable && self.online_movable(index).await.is_ok() {
+                continue;
+            }
+            let blocks = json!([{"phys-index": index, "online": true}]);
+            self.agent("guest-set-memory-blocks", json!({"mem-blks": blocks})).await?;
+        }
+        Ok(())
+    }
+
+    /// The agent's own command cannot choose the zone, so this writes to sysfs.
+    async fn online_movable(&self, block: u64) -> Result<(), QgaError> {
+        let path = format!("/sys/devices/system/memory/memory{block}/state");
+        let file = self.agent("guest-file-open", json!({"path": path, "mode": "w"})).await?;
+        let write = json!({"handle": file, "buf-b64": BASE64.encode("online_movable")});
+        let written = self.agent("guest-file-write", write).await;
+        let closed = self.agent("guest-file-close", json!({"handle": file})).await;
+        written.and(closed).map(drop)
+    }
+
+    /// Repeats a query until its list is complete, and returns the last list.
+    async fn list_when(
+        &self,
+        command: &str,
+        is_complete: impl Fn(&[Value]) -> bool,
+    ) -> Result<Vec<Value>, QgaError> {
+        // The agent of a paused guest does not respond.
+        if !self.run_state().await.is_ok_and(|state| state == "running") {
+            return Err(QgaError::NoResponse);
+        }
+        let started = Instant::now();
+        loop {
+            let is_late = started.elapsed() > NOTICE_TIMEOUT;
+            match self.agent(command, Value::Null).await {
+                Ok(Value::Array(list)) if is_late || is_complete(&list) => return Ok(list),
+                // The agent fails on a device whose sysfs files do not all exist yet.
+                Ok(_) | Err(QgaError::Refused(_)) if !is_late => sleep(POLL_INTERVAL).await,
+                Ok(_) => return Ok(Vec::new()),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+/// The size of the first modules that together stay within [`MOVABLE_RATIO`].
+fn movable_bytes(dimms: &[Dimm], boot_memory: u64) -> u64 {
+    let totals = dimms.iter().scan(0, |total, dimm| {
+        *total += dimm.size;
+        Some(*total)
+    });
+    totals.take_while(|total| *total <= boot_memory * MOVABLE_RATIO).last().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_modules_within_the_ratio_are_movable() {
+        let dimms = [1, 2, 1].map(|size| Dimm { address: 0, size });
+        assert_eq!([0, 1, 2].map(|boot| movable_bytes(&dimms, boot)), [0, 3, 4]);
+    }
+}
