@@ -64,7 +64,8 @@ async fn owning_node(api: &Api, path: &str) -> Option<String> {
             project,
             "vms",
             name,
-            "exec" | "files" | "export" | "metrics" | "figures" | "logs" | "serial" | "screen",
+            "exec" | "files" | "directory" | "export" | "metrics" | "figures" | "logs" | "serial"
+            | "screen",
         ] => {
             let vm: Object<Vm> = find(&state, project, name)?;
             Some(vm.status.placement?.node?.to_string())

@@ -5,6 +5,7 @@ use std::fs::File;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
+use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::monitoring::metrics::{MetricHistory, Reading};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::storage::catalogue::Catalogue;
@@ -13,6 +14,7 @@ use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
 use novacron_model::{FileMode, Image, Name, Node, Object, Result, Time, Vm, Volume};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc::Receiver;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -51,6 +53,26 @@ pub trait Gateway: Send + Sync + 'static {
     async fn node_log(&self, node: &Object<Node>, tail: u64, follow: bool) -> Result<ByteStream>;
 
     async fn exec(&self, vm: &Object<Vm>, exec: ExecRequest) -> Result<ExecResult>;
+
+    /// Starts a program with streamed input and output. Dropping the result hangs up on it.
+    async fn exec_stream(
+        &self,
+        vm: &Object<Vm>,
+        program: ExecStart,
+        stdin: Receiver<Vec<u8>>,
+        signals: Receiver<u8>,
+    ) -> Result<Receiver<ExecItem>>;
+
+    /// Describes a path in the guest and, if asked, the entries of a directory.
+    async fn list_directory(
+        &self,
+        vm: &Object<Vm>,
+        path: &str,
+        with_entries: bool,
+    ) -> Result<GuestListing>;
+
+    /// Creates a directory in the guest, unless it exists.
+    async fn make_directory(&self, vm: &Object<Vm>, path: &str, mode: FileMode) -> Result<()>;
 
     /// Writes a file in the guest, and returns its resulting mode if the guest can report it.
     async fn push(

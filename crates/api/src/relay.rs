@@ -72,7 +72,10 @@ fn destination(api: &Api, request: &Request) -> ApiResult<Destination> {
         }
         Some(Peer::Unix { .. }) if has_token && !about_this_node => Ok(Destination::Upstream),
         Some(Peer::Unix { .. }) => {
-            let reading = [Method::GET, Method::HEAD].contains(request.method());
+            // A streamed exec is a WebSocket, and so a GET request.
+            let is_exec =
+                path.ends_with("/exec") && request.headers().contains_key(header::UPGRADE);
+            let reading = [Method::GET, Method::HEAD].contains(request.method()) && !is_exec;
             if reading || is_own_node_command(&api.config.node, path) {
                 return Ok(Destination::Local);
             }

@@ -3,6 +3,7 @@
 pub mod consoles;
 pub mod context;
 pub mod events;
+mod exec_stream;
 pub mod exports;
 pub mod guests;
 pub mod history;
@@ -132,7 +133,8 @@ fn histories() -> Router<Arc<Api>> {
 fn guests() -> Router<Arc<Api>> {
     let vm = "/v1/projects/{project}/vms/{name}";
     Router::new()
-        .route(&format!("{vm}/exec"), post(guests::exec))
+        .route(&format!("{vm}/exec"), post(guests::exec).get(exec_stream::open))
+        .route(&format!("{vm}/directory"), get(guests::list_directory).put(guests::make_directory))
         .route(&format!("{vm}/files"), get(guests::pull).put(guests::push))
         .route(&format!("{vm}/explain"), get(placement::explain))
         .route(&format!("{vm}/export"), get(exports::of_vm))

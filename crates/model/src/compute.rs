@@ -4,5 +4,6 @@ pub mod balance;
 pub mod cpu_set;
 pub mod file_mode;
 pub mod group;
+pub mod guest_access;
 pub mod placement;
 pub mod vm;

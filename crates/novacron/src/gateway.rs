@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_agent::AgentHandle;
 use novacron_api::gateway::{ByteStream, Content, Duplex, Gateway};
+use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::monitoring::metrics::{MetricHistory, Reading};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::storage::catalogue::Catalogue as Listing;
@@ -20,6 +21,7 @@ use novacron_model::{
 };
 use novacron_storage::catalogue::Catalogue;
 use novacron_store::{Selection, Store, object};
+use tokio::sync::mpsc::Receiver;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -146,6 +148,29 @@ impl Gateway for LocalGateway {
 
     async fn exec(&self, vm: &Object<Vm>, exec: ExecRequest) -> Result<ExecResult> {
         self.agent_for_vm(vm)?.exec(vm, exec).await
+    }
+
+    async fn exec_stream(
+        &self,
+        vm: &Object<Vm>,
+        program: ExecStart,
+        stdin: Receiver<Vec<u8>>,
+        signals: Receiver<u8>,
+    ) -> Result<Receiver<ExecItem>> {
+        self.agent_for_vm(vm)?.exec_stream(vm, program, stdin, signals).await
+    }
+
+    async fn list_directory(
+        &self,
+        vm: &Object<Vm>,
+        path: &str,
+        with_entries: bool,
+    ) -> Result<GuestListing> {
+        self.agent_for_vm(vm)?.list_directory(vm, path, with_entries).await
+    }
+
+    async fn make_directory(&self, vm: &Object<Vm>, path: &str, mode: FileMode) -> Result<()> {
+        self.agent_for_vm(vm)?.make_directory(vm, path, mode).await
     }
 
     async fn file_mode(&self, vm: &Object<Vm>, path: &str) -> Result<Option<FileMode>> {

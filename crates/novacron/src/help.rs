@@ -15,7 +15,7 @@ const WIDTH: usize = 100;
 const GROUPS: &[(&str, &str)] = &[
     ("VM", "vm launch create clone list show set edit rename revert delete export import"),
     ("VM lifecycle", "start stop restart reset pause resume migrate"),
-    ("Guest access", "console screen exec file"),
+    ("Guest access", "console screen exec ssh file"),
     ("Storage", "volume image snapshot pool"),
     ("Network", "network"),
     ("Cluster and scheduling", "cluster node group explain what-if state"),
@@ -38,7 +38,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("migrate", &["web", "web --to n2 --max-downtime 100ms"]),
     ("exec", &["web -- uname -a", "web --timeout 5m -- apt-get update"]),
-    ("file push", &["./nginx.conf web:/etc/nginx/nginx.conf"]),
+    ("ssh", &["web", "root@web -- uptime"]),
+    ("file push", &["./nginx.conf web:/etc/nginx/nginx.conf", "-r ./site web:/srv"]),
     ("volume create", &["data --size 20GiB", "root --image debian --pool fast"]),
     ("image import", &["debian/12", "./disk.qcow2 --name legacy"]),
     ("snapshot create", &["web before-upgrade"]),

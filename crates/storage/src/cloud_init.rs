@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `meta-data` | instance id, host name and SSH keys; the user's meta-data overrides them |
 //! | `user-data` | the user's text, unchanged |
-//! | `vendor-data` | the password, if one is set |
+//! | `vendor-data` | the password and the script that sets up the guest agent, if requested |
 //! | `network-config` | the user's text; without it cloud-init uses DHCP |
 //!
 //! cloud-init merges user data over vendor data, so the user's settings take precedence whatever
@@ -43,6 +43,7 @@ pub fn build(
     // NoCloud requires the file, and accepts an empty one.
     let user_data = settings.user_data.as_deref().unwrap_or_default();
     let vendor_data = vendor_data(password, !settings.ssh_keys.is_empty())?;
+    let vendor_data = crate::guest_agent::vendor_data(vendor_data, settings.guest_agent);
     let mut files = vec![("meta-data", meta_data.as_bytes()), ("user-data", user_data.as_bytes())];
     if let Some(vendor_data) = &vendor_data {
         files.push(("vendor-data", vendor_data.as_bytes()));

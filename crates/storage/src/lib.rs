@@ -11,6 +11,7 @@ pub mod cloud_init;
 pub mod contract;
 pub mod dir;
 pub mod export;
+mod guest_agent;
 pub mod image;
 pub mod io_error;
 pub mod layers;

@@ -9,13 +9,16 @@ use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
 use novacron_driver::Handle;
 use novacron_driver::{Agent as GuestAgentCapability, Exec, Serial};
+use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::{Error, FileMode, Object, Result, Vm};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::sync::mpsc::Receiver;
 use tokio_util::io::{ReaderStream, StreamReader};
 use uuid::Uuid;
 
 use crate::AgentHandle;
+use crate::compute::directories;
 use crate::compute::file_mode::GuestFile;
 use crate::compute::vm::handle_of;
 use crate::storage::pool::ByteStream;
@@ -123,6 +126,35 @@ impl AgentHandle {
             stderr: STANDARD.encode(output.stderr),
             truncated: output.truncated,
         })
+    }
+
+    /// Starts a program with streamed input and output. Dropping the result hangs up on it.
+    pub async fn exec_stream(
+        &self,
+        vm: &Object<Vm>,
+        program: ExecStart,
+        stdin: Receiver<Vec<u8>>,
+        signals: Receiver<u8>,
+    ) -> Result<Receiver<ExecItem>> {
+        let handle = running(vm)?;
+        let streaming = self.guest_agent_capability()?.streaming();
+        let streaming = streaming.ok_or_else(|| unsupported("streamed exec"))?;
+        streaming.start(&handle, program, stdin, signals).await
+    }
+
+    /// Describes a path in the guest and, if asked, the entries of a directory.
+    pub async fn list_directory(
+        &self,
+        vm: &Object<Vm>,
+        path: &str,
+        with_entries: bool,
+    ) -> Result<GuestListing> {
+        directories::list(self.guest_agent_capability()?, &running(vm)?, path, with_entries).await
+    }
+
+    /// Creates a directory in the guest, unless it exists.
+    pub async fn make_directory(&self, vm: &Object<Vm>, path: &str, mode: FileMode) -> Result<()> {
+        directories::create(self.guest_agent_capability()?, &running(vm)?, path, mode).await
     }
 
     /// Writes a file in the guest, and returns its resulting mode if the guest can report it.

@@ -13,9 +13,11 @@ use crate::{entropy, trace};
 /// The audit action of a route, if it is such a request.
 pub fn action_of(method: &Method, route: &str) -> Option<&'static str> {
     Some(match (method.as_str(), route.trim_start_matches("/v1/projects/{project}/")) {
-        ("POST", "vms/{name}/exec") => "vm.exec",
+        ("POST" | "GET", "vms/{name}/exec") => "vm.exec",
         ("PUT", "vms/{name}/files") => "vm.push",
         ("GET", "vms/{name}/files") => "vm.pull",
+        ("PUT", "vms/{name}/directory") => "vm.mkdir",
+        ("GET", "vms/{name}/directory") => "vm.list_files",
         ("GET", "vms/{name}/serial") => "vm.serial",
         ("GET", "vms/{name}/screen") => "vm.screen",
         ("GET", "vms/{name}/export") => "vm.export",

@@ -41,6 +41,9 @@ use RequirementScope::{Authenticated, InProject, System};
 #[rustfmt::skip]
 const EXTRA_CHECKS: &[ExtraCheck] = &[
     ("POST /v1/projects/{project}/vms/{name}/exec", "execVm", InProject, "vm:exec"),
+    ("GET /v1/projects/{project}/vms/{name}/exec", "-", InProject, "vm:exec"),
+    ("GET /v1/projects/{project}/vms/{name}/directory", "-", InProject, "vm:files"),
+    ("PUT /v1/projects/{project}/vms/{name}/directory", "-", InProject, "vm:files"),
     ("GET /v1/projects/{project}/vms/{name}/files", "-", InProject, "vm:files"),
     ("PUT /v1/projects/{project}/vms/{name}/files", "-", InProject, "vm:files"),
     ("GET /v1/projects/{project}/vms/{name}/logs", "-", InProject, "vm:read"),

@@ -201,7 +201,7 @@ pub(super) fn stream_urls(name: &str, object: Object) -> Object {
         return object.field(backup_url());
     }
     let (plural, streams): (_, &[&str]) = if name == object_name(Vm::KIND) {
-        (Vm::PLURAL, &["serial", "screen", "logs", "files", "export"])
+        (Vm::PLURAL, &["serial", "screen", "logs", "files", "export", "exec", "directory"])
     } else if name == object_name(Image::KIND) {
         (Image::PLURAL, &["content"])
     } else if name == object_name(Node::KIND) {

@@ -9,6 +9,9 @@ const CONTENT: &str = "/v1/projects/{project}/images/{name}/content";
 
 pub(super) fn add(paths: &mut Map<String, Value>) {
     exec().at(paths, "post", &format!("{VM}/exec"));
+    exec_stream().at(paths, "get", &format!("{VM}/exec"));
+    read_directory().at(paths, "get", &format!("{VM}/directory"));
+    make_directory().at(paths, "put", &format!("{VM}/directory"));
     pull().at(paths, "get", &format!("{VM}/files"));
     push().at(paths, "put", &format!("{VM}/files"));
     vm_logs().at(paths, "get", &format!("{VM}/logs"));
@@ -37,6 +40,33 @@ fn exec() -> Operation {
     guest("exec_vm", "Runs a program in the guest, through its guest agent.")
         .json_body(true, "ExecRequest")
         .json_response(200, "The program has exited.", "ExecResult")
+}
+
+fn exec_stream() -> Operation {
+    guest("open_exec", "Runs a program in a Linux guest, with streamed input and output.")
+        .describe(EXEC_STREAM)
+        .response(101, "The WebSocket is open.", &[])
+        .problems(&[426])
+}
+
+const EXEC_STREAM: &str = "A WebSocket. Text frames are JSON objects with a `type`. The client \
+    sends `start` (`argv`, `env`, and `timeout` and `idle_timeout` in seconds), then binary frames \
+    of input, `eof` and `signal` (`number`). The server sends `started`, binary frames of output \
+    whose first byte is 1 for stdout or 2 for stderr, `ack` (`frames`) for input that was taken, \
+    and finally `exit` (`code`) or `error` (`error`). Keep at most 16 input frames unacknowledged. \
+    A disconnect sends SIGHUP to the program.";
+
+fn read_directory() -> Operation {
+    path_parameter(guest("read_directory", "Shows the type of a path in the guest."))
+        .query("entries", &json!({ "type": "boolean" }), "Also list a directory's entries.")
+        .json_response(200, "The path's type. Do not trust the entries' names.", "GuestListing")
+}
+
+fn make_directory() -> Operation {
+    let mode = json!({ "type": "string", "pattern": "^0?[0-7]{3}$" });
+    path_parameter(guest("make_directory", "Creates a directory in the guest, unless it exists."))
+        .header(MODE_HEADER[0].0, &mode, "Permission bits in octal. Default: `755`.")
+        .response(204, "The directory exists.", &[])
 }
 
 fn path_parameter(operation: Operation) -> Operation {

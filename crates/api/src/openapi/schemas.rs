@@ -105,6 +105,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<DeletePreview>(&mut found);
     collect::<ExecRequest>(&mut found);
     collect::<ExecResult>(&mut found);
+    collect::<novacron_model::compute::guest_access::GuestListing>(&mut found);
     collect::<TicketRequest>(&mut found);
     collect::<Ticket>(&mut found);
     collect::<SignIn>(&mut found);

@@ -35,7 +35,7 @@ const GOING_AWAY: u16 = 1001;
 /// code.
 const UNAUTHENTICATED: u16 = 4401;
 
-type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
+pub(super) type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
 pub async fn ticket(call: RequestContext, payload: Payload) -> ApiResult<Response> {
     call.params(&[])?;
@@ -80,7 +80,7 @@ pub async fn screen(call: RequestContext, upgrade: Upgrade) -> ApiResult<Respons
     Ok(open(upgrade, call, stream))
 }
 
-fn websocket(upgrade: Upgrade) -> ApiResult<WebSocketUpgrade> {
+pub(super) fn websocket(upgrade: Upgrade) -> ApiResult<WebSocketUpgrade> {
     upgrade.map_err(|_| {
         let error = Error::new(Code::Invalid, "only WebSockets are served here");
         ApiError::new(StatusCode::UPGRADE_REQUIRED, error)
@@ -130,7 +130,7 @@ async fn bridge(socket: WebSocket, api: Arc<Api>, caller: Caller, stream: Box<dy
     let _ = to_client.send(Message::Close(frame)).await;
 }
 
-fn close_frame(ended: Ended) -> CloseFrame {
+pub(super) fn close_frame(ended: Ended) -> CloseFrame {
     let (code, reason) = match ended {
         Ended::Closing => (GOING_AWAY, "the server is shutting down"),
         Ended::Expired => (UNAUTHENTICATED, "the token has expired"),

@@ -48,12 +48,31 @@ pub async fn pull(call: RequestContext) -> ApiResult<Response> {
 pub async fn push(call: RequestContext, headers: HeaderMap, body: Body) -> ApiResult<Response> {
     let params = call.params(&["path"])?;
     let path = guest_path(&params)?;
-    let requested = headers.get(FILE_MODE_HEADER).map(|value| value.to_str().unwrap_or_default());
-    let requested = requested.map(str::parse).transpose();
-    let requested = requested.map_err(|message| bad(FILE_MODE_HEADER, message))?;
+    let requested = requested_mode(&headers)?;
     let vm = vm(&call.api, call.target())?;
     let mode = call.api.gateway.push(&vm, path, requested, request_stream(body)).await?;
     Ok((StatusCode::NO_CONTENT, mode_header(mode), ()).into_response())
+}
+
+pub async fn list_directory(call: RequestContext) -> ApiResult<Response> {
+    let params = call.params(&["path", "entries"])?;
+    let (path, with_entries) = (guest_path(&params)?, params.flag("entries")?);
+    let vm = vm(&call.api, call.target())?;
+    Ok(Json(call.api.gateway.list_directory(&vm, path, with_entries).await?).into_response())
+}
+
+pub async fn make_directory(call: RequestContext) -> ApiResult<Response> {
+    let params = call.params(&["path"])?;
+    let path = guest_path(&params)?;
+    let mode = requested_mode(&call.headers)?.unwrap_or(FileMode::from_bits(0o755));
+    let vm = vm(&call.api, call.target())?;
+    call.api.gateway.make_directory(&vm, path, mode).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+fn requested_mode(headers: &HeaderMap) -> ApiResult<Option<FileMode>> {
+    let requested = headers.get(FILE_MODE_HEADER).map(|value| value.to_str().unwrap_or_default());
+    requested.map(str::parse).transpose().map_err(|message| bad(FILE_MODE_HEADER, message))
 }
 
 fn mode_header(mode: Option<FileMode>) -> Option<[(&'static str, String); 1]> {

@@ -12,6 +12,9 @@ use futures::StreamExt;
 use novacron_api::gateway::{ByteStream, Content, Duplex};
 use novacron_api::{ApiConfig, Gateway, RateLimits, ServerHandle};
 use novacron_model::cluster::node::NodeSpec;
+use novacron_model::compute::guest_access::{
+    ExecEvent, ExecItem, ExecStart, GuestFileKind, GuestListing, STDOUT,
+};
 use novacron_model::monitoring::metrics::{MetricHistory, Reading};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::storage::catalogue::{Catalogue, CatalogueEntry};
@@ -24,6 +27,7 @@ use novacron_model::{
 use novacron_store::{MemStore, Store, Txn, object};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
 use serde_json::{Value, json};
+use tokio::sync::mpsc::Receiver;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -387,6 +391,43 @@ impl Gateway for FakeGateway {
     ) -> Result<Option<FileMode>> {
         *self.uploaded.lock().unwrap() = collect(content).await?;
         Ok(mode)
+    }
+
+    /// Echoes its input, then exits with the number of the first signal.
+    async fn exec_stream(
+        &self,
+        _vm: &Object<Vm>,
+        _program: ExecStart,
+        mut stdin: Receiver<Vec<u8>>,
+        mut signals: Receiver<u8>,
+    ) -> Result<Receiver<ExecItem>> {
+        let (items, receiver) = tokio::sync::mpsc::channel(1);
+        tokio::spawn(async move {
+            while let Some(bytes) = stdin.recv().await {
+                items.send(ExecItem::Output(STDOUT, bytes)).await.ok();
+            }
+            let code = signals.recv().await.map_or(0, i32::from);
+            items.send(ExecItem::Event(ExecEvent::Exit { code })).await.ok();
+        });
+        Ok(receiver)
+    }
+
+    async fn list_directory(
+        &self,
+        _vm: &Object<Vm>,
+        _path: &str,
+        _with_entries: bool,
+    ) -> Result<GuestListing> {
+        Ok(GuestListing {
+            kind: GuestFileKind::Missing,
+            mode: None,
+            real_path: None,
+            entries: Vec::new(),
+        })
+    }
+
+    async fn make_directory(&self, _vm: &Object<Vm>, _path: &str, _mode: FileMode) -> Result<()> {
+        Ok(())
     }
 
     async fn file_mode(&self, _vm: &Object<Vm>, _path: &str) -> Result<Option<FileMode>> {

@@ -24,6 +24,7 @@ mod peer;
 mod placement;
 mod screen;
 mod set;
+mod ssh;
 mod ssh_keys;
 pub mod terminal;
 mod transfer;
@@ -101,6 +102,8 @@ pub enum VmCommand {
     Screen(screen::ScreenArgs),
     /// Run a program in the guest and return its exit code
     Exec(exec::ExecArgs),
+    /// Connect to a guest with ssh
+    Ssh(ssh::SshArgs),
     /// Print a VM's serial console, QEMU or node agent log
     Logs(logs::LogsArgs),
     /// Export a stopped VM, or a snapshot, to a single file
@@ -158,6 +161,7 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
         VmCommand::Console(args) => console::console(session, &args).await,
         VmCommand::Screen(args) => screen::screen(session, &args).await,
         VmCommand::Exec(args) => exec::exec(session, &args).await,
+        VmCommand::Ssh(args) => ssh::ssh(session, &args).await,
         VmCommand::Logs(args) => logs::logs(session, &args).await,
         VmCommand::Export(args) => transfer::export(session, &args).await,
         VmCommand::Import(args) => transfer::import(session, &args).await,

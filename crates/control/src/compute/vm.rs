@@ -28,6 +28,7 @@ mod create;
 mod delete;
 mod disks;
 mod finalise;
+mod guest_agent;
 mod ha;
 mod hardware;
 mod image_defaults;

@@ -55,6 +55,10 @@ pub trait Screen: Send + Sync {
 pub trait Agent: Send + Sync {
     async fn info(&self, handle: &Handle) -> Result<GuestAgent>;
     async fn exec(&self, handle: &Handle, exec: &Exec) -> Result<ExecOutput>;
+    /// Streamed execution. Without it, `exec` carries all input and output at once.
+    fn streaming(&self) -> Option<&dyn crate::StreamingExec> {
+        None
+    }
     /// Writes a whole file in the guest and returns the number of bytes written.
     async fn push(
         &self,

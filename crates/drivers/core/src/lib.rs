@@ -13,6 +13,7 @@ pub mod freeze;
 mod guest;
 mod machine;
 pub mod migration;
+mod streaming;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
@@ -36,6 +37,7 @@ pub use machine::{
 pub use migration::{
     Migration, MigrationParams, MigrationProgress, Mirror, PostCopy, Streams, TransferState,
 };
+pub use streaming::StreamingExec;
 
 /// The capabilities of a driver on this host, used for scheduling and for accurate errors.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -16,10 +16,12 @@ use super::QemuHypervisor;
 use super::guest::Guest;
 use super::qga::{Qga, QgaError};
 use super::run_dir::AGENT;
-use novacron_driver::{Agent, Exec, ExecOutput, Handle, agent_unresponsive, no_such_file};
+use novacron_driver::{
+    Agent, Exec, ExecOutput, Handle, StreamingExec, agent_unresponsive, no_such_file,
+};
 
 /// File bytes per message. The agent parses JSON slowly, byte by byte.
-const CHUNK: usize = 192 << 10;
+pub(super) const CHUNK: usize = 192 << 10;
 const POLL_FIRST: Duration = Duration::from_millis(5);
 const POLL_MAX: Duration = Duration::from_millis(200);
 
@@ -34,20 +36,15 @@ impl Agent for QemuHypervisor {
 
     async fn exec(&self, handle: &Handle, exec: &Exec) -> Result<ExecOutput> {
         let guest = self.guest(handle)?;
-        let pid = guest.start_program(exec).await?;
-        match tokio::time::timeout(exec.timeout, guest.await_program(pid)).await {
-            Ok(output) => output,
-            Err(_) => Err(Error::new(
-                Code::Timeout,
-                format!(
-                    "program \"{}\" did not exit within {} s; it is still running as process \
-                     {pid} in the guest",
-                    exec.argv.first().map_or("", String::as_str),
-                    exec.timeout.as_secs(),
-                ),
-            )
-            .hint("use a longer timeout")),
+        if exec.env.is_empty() {
+            return guest.run_program(exec).await;
         }
+        let env = guest.environment_with(&exec.env).await?;
+        guest.run_program(&Exec { env, ..exec.clone() }).await
+    }
+
+    fn streaming(&self) -> Option<&dyn StreamingExec> {
+        Some(self)
     }
 
     async fn push(
@@ -104,6 +101,24 @@ impl Guest {
         sent.map_err(|error| agent_failed(&error))
     }
 
+    /// Runs a program to its end. Its variables, if it has any, replace the agent's.
+    pub(super) async fn run_program(&self, exec: &Exec) -> Result<ExecOutput> {
+        let pid = self.start_program(exec).await?;
+        match tokio::time::timeout(exec.timeout, self.await_program(pid)).await {
+            Ok(output) => output,
+            Err(_) => Err(Error::new(
+                Code::Timeout,
+                format!(
+                    "program \"{}\" did not exit within {} s; it is still running as process \
+                     {pid} in the guest",
+                    exec.argv.first().map_or("", String::as_str),
+                    exec.timeout.as_secs(),
+                ),
+            )
+            .hint("use a longer timeout")),
+        }
+    }
+
     async fn start_program(&self, exec: &Exec) -> Result<u64> {
         let Some((program, args)) = exec.argv.split_first() else {
             return Err(Error::invalid("argv", "there is no program to run"));
@@ -137,7 +152,7 @@ impl Guest {
         }
     }
 
-    async fn open_file(&self, path: &Path, mode: &str) -> Result<u64> {
+    pub(super) async fn open_file(&self, path: &Path, mode: &str) -> Result<u64> {
         let Some(text) = path.to_str().filter(|text| is_guest_path(text)) else {
             return Err(Error::invalid("path", format!("\"{}\" is not absolute", path.display())));
         };
@@ -154,7 +169,7 @@ impl Guest {
         }
     }
 
-    async fn write_file(
+    pub(super) async fn write_file(
         &self,
         file: u64,
         from: &mut (dyn AsyncRead + Send + Unpin),
@@ -200,6 +215,11 @@ impl Guest {
         }
     }
 
+    /// Like [`Self::agent`], with an error for users.
+    pub(super) async fn agent_call(&self, command: &str, arguments: Value) -> Result<Value> {
+        self.agent(command, arguments).await.map_err(|error| agent_failed(&error))
+    }
+
     /// Sends one command to the agent. Concurrent commands are serialized.
     pub(super) async fn agent(&self, command: &str, arguments: Value) -> Result<Value, QgaError> {
         let mut slot = self.qga.lock().await;
@@ -238,6 +258,18 @@ impl Guest {
 fn agent_failed(error: &QgaError) -> Error {
     match error {
         QgaError::NoResponse => agent_unresponsive(),
+        QgaError::Unknown(command)
+            if command.starts_with("guest-exec") || command.starts_with("guest-file") =>
+        {
+            let message = format!(
+                "the guest agent blocks {command}; RHEL, Rocky Linux, AlmaLinux and CentOS block \
+                 commands and file access by default"
+            );
+            Error::unsupported(message).hint(
+                "allow it in /etc/sysconfig/qemu-ga in the guest, or create the VM with \
+                 `--guest-agent unrestricted`",
+            )
+        }
         QgaError::Unknown(_) => Error::unsupported(format!("{error}"))
             .hint("allow it in the configuration of qemu-guest-agent in the guest"),
         QgaError::Refused(text) => Error::unavailable(format!("the guest agent failed: {text}")),
@@ -256,7 +288,7 @@ fn output(status: &Value) -> ExecOutput {
     }
 }
 
-fn decoded(base64: &Value) -> Vec<u8> {
+pub(super) fn decoded(base64: &Value) -> Vec<u8> {
     BASE64.decode(base64.as_str().unwrap_or_default()).unwrap_or_default()
 }
 

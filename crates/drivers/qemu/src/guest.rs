@@ -128,6 +128,9 @@ impl Guest {
     }
 
     fn handle_event(self: &Arc<Self>, event: &Event) {
+        if event.name == "RESUME" {
+            self.sync_clock();
+        }
         if event.name == "VSERPORT_CHANGE" && event.data["id"] == "agent" {
             self.agent_port(event.data["open"] == true);
             if event.data["open"] == true {

@@ -115,7 +115,9 @@ fn read_response(command: &str, line: &[u8]) -> Result<Value, QgaError> {
         return Ok(value);
     }
     let error = fields.remove("error").unwrap_or_default();
-    if error["class"] == "CommandNotFound" {
+    // Older agents report a disabled command as a generic error.
+    let is_disabled = error["desc"].as_str().is_some_and(|text| text.contains("has been disabled"));
+    if error["class"] == "CommandNotFound" || is_disabled {
         return Err(QgaError::Unknown(command.to_owned()));
     }
     Err(QgaError::Refused(error["desc"].as_str().unwrap_or("no reason given").to_owned()))

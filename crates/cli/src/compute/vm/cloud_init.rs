@@ -35,6 +35,13 @@ pub struct CloudInitArgs {
     /// Read the password of the default user from stdin
     #[arg(long)]
     pub password_stdin: bool,
+    /// Set up qemu-guest-agent; unrestricted also lifts the RHEL family's block on exec and file
+    /// access [default: install for catalogue images, otherwise skip]
+    #[arg(long, value_name = "MODE", value_parser = ["install", "unrestricted", "skip"])]
+    pub guest_agent: Option<String>,
+    /// Do not install qemu-guest-agent; the same as --guest-agent skip
+    #[arg(long, conflicts_with = "guest_agent")]
+    pub no_guest_agent: bool,
 }
 
 impl CloudInitArgs {
@@ -57,6 +64,8 @@ impl CloudInitArgs {
         put(&mut settings, "meta_data", read(self.meta_data.as_deref())?);
         put(&mut settings, "network_config", read(self.network_config.as_deref())?);
         put(&mut settings, "hostname", self.hostname.as_deref());
+        let guest_agent = self.guest_agent.as_deref().or(self.no_guest_agent.then_some("skip"));
+        put(&mut settings, "guest_agent", guest_agent);
         put(&mut settings, "password", self.password()?);
         Ok(Some(settings).filter(|settings| *settings != json!({})))
     }

@@ -113,6 +113,9 @@ pub(super) fn cloud_init(
     old: Option<&CloudInit>,
 ) -> Result<()> {
     hostname(new.hostname.as_deref())?;
+    if new.guest_agent.is_some() && new.guest_agent != old.and_then(|old| old.guest_agent) {
+        super::guest_agent::require_version(request.state)?;
+    }
     if old.is_none_or(|old| old.ssh_keys != new.ssh_keys) {
         new.ssh_keys = ssh_keys(&new.ssh_keys)?;
     }

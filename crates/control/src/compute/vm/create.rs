@@ -34,6 +34,11 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
     let image = resolve_image(request, &mut txn, &project, &mut spec)?;
     if let Some(image) = &image {
         volume::refuse_iso(image, "spec.image")?;
+        super::guest_agent::apply_default(
+            request.state,
+            image,
+            spec.cloud_init.get_or_insert_default(),
+        );
     }
     spec.nics.get_or_insert_with(|| vec![Nic::default()]);
     let mut rows = hardware::rows(request.state, &mut txn, &project, &mut spec, None)?;

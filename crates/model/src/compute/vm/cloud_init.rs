@@ -32,4 +32,19 @@ pub struct CloudInit {
     /// `network-config` version 1 or 2 (YAML).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_config: Option<String>,
+    /// Sets up qemu-guest-agent at the first boot. Defaults to `install` for catalogue images.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guest_agent: Option<GuestAgentSetup>,
+}
+
+/// How the first boot sets up qemu-guest-agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum GuestAgentSetup {
+    /// Leave the guest as it is.
+    Skip,
+    /// Install and start the agent if it is missing.
+    Install,
+    /// Also lift the distribution's block on commands and file access, as on the RHEL family.
+    Unrestricted,
 }

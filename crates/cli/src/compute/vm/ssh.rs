@@ -1,0 +1,214 @@
+//! `ssh`: runs the local `ssh` against a guest.
+//!
+//! It connects to a forwarded port or a bridged address if this machine reaches one. Otherwise it
+//! tunnels the connection through a streamed `exec`.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::Command;
+use std::time::Duration;
+
+use clap::Args;
+use novacron_model::compute::guest_access::{ExecStart, STDERR};
+use novacron_model::compute::vm::{Protocol, VmState};
+use novacron_model::{Object, Vm};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+
+use super::NOUN;
+use super::exec::stream::RemoteProgram;
+use crate::failure::{CONFLICT, Failure, Result};
+use crate::output;
+use crate::session::Session;
+
+const SSH_PORT: u16 = 22;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Connects stdin and stdout to the guest's own SSH server.
+const RELAY: &str = "if command -v bash > /dev/null; then \
+    exec bash -c 'exec 3<> /dev/tcp/127.0.0.1/22 || exit; cat <&0 >&3 2>&- & cat <&3; kill $! 2>&-'; \
+    fi; exec nc 127.0.0.1 22";
+/// The start of an operating system's or image's name, and the default user of its cloud images.
+const USERS: &[(&str, &str)] = &[
+    ("debian", "debian"),
+    ("ubuntu", "ubuntu"),
+    ("fedora", "fedora"),
+    ("rocky", "rocky"),
+    ("alma", "almalinux"),
+    ("centos", "cloud-user"),
+    ("red hat", "cloud-user"),
+    ("rhel", "cloud-user"),
+    ("arch", "arch"),
+    ("alpine", "alpine"),
+    ("opensuse", "opensuse"),
+];
+
+#[derive(Debug, Clone, Args)]
+pub struct SshArgs {
+    /// Name of the VM; the user defaults to the image's default user
+    #[arg(value_name = "[USER@]VM")]
+    destination: String,
+    /// Options for ssh, then the command to run
+    #[arg(value_name = "ARGUMENT", trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
+pub async fn ssh(session: &Session, args: &SshArgs) -> Result<()> {
+    let (user, name) = match args.destination.rsplit_once('@') {
+        Some((user, name)) => (Some(user), name),
+        None => (None, args.destination.as_str()),
+    };
+    let vm = session.get(&NOUN, name).await?;
+    if vm.status.runtime.as_ref().is_none_or(|runtime| runtime.state != VmState::Running) {
+        return Err(Failure::new(CONFLICT, format!("VM \"{name}\" is not running"))
+            .hint(format!("see `novacron info {name}`")));
+    }
+    let user = user.unwrap_or_else(|| default_user(&vm));
+    let command = |address: SocketAddr| {
+        let mut command = Command::new("ssh");
+        // Ports and addresses are reused, so the host key is recorded under the VM's uid.
+        command.args(["-o", &format!("HostKeyAlias=novacron-{}", vm.meta.uid)]);
+        command.args(["-o", "CheckHostIP=no", "-o", "StrictHostKeyChecking=accept-new"]);
+        if !has_login_option(&args.arguments) {
+            command.args(["-l", user]);
+        }
+        command.args(["-p", &address.port().to_string(), &address.ip().to_string()]);
+        command.args(&args.arguments);
+        command
+    };
+    for address in addresses(&vm, is_on_this_machine(session, &vm).await?) {
+        if let Ok(Ok(probe)) =
+            tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await
+        {
+            drop(probe);
+            return Err(cannot_run(&command(address).exec()));
+        }
+    }
+    let program = start_relay(session, name).await?;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let mut command = tokio::process::Command::from(command(listener.local_addr()?));
+    let mut child = command.kill_on_drop(true).spawn().map_err(|error| cannot_run(&error))?;
+    let status = tokio::select! {
+        status = child.wait() => status?,
+        result = tunnel(listener, program) => {
+            if let Err(failure) = result {
+                output::note(failure.to_string());
+            }
+            child.wait().await?
+        }
+    };
+    match status.code().or(status.signal().map(|number| 128 + number)) {
+        Some(0) => Ok(()),
+        code => Err(Failure::silent(code.and_then(|it| it.try_into().ok()).unwrap_or(u8::MAX))),
+    }
+}
+
+/// Whether the arguments start with options that name the user.
+fn has_login_option(arguments: &[String]) -> bool {
+    let mut follows_option = false;
+    for argument in arguments {
+        if argument.starts_with("-l") {
+            return true;
+        }
+        let is_option = argument.starts_with('-');
+        if !is_option && !follows_option {
+            break;
+        }
+        // Only these options take the next argument as their value.
+        follows_option =
+            is_option && argument.ends_with(|it: char| "BbcDEeFIiJLmOopRSWw".contains(it));
+    }
+    false
+}
+
+fn default_user(vm: &Object<Vm>) -> &'static str {
+    let agent = vm.status.runtime.as_ref().and_then(|runtime| runtime.agent.as_ref());
+    let os = agent.map(|agent| agent.os.to_lowercase()).unwrap_or_default();
+    let image = vm.spec.image.as_ref().map(ToString::to_string).unwrap_or_default();
+    let user_of = |name: &str| USERS.iter().find(|(start, _)| name.starts_with(start));
+    user_of(&os).or_else(|| user_of(&image)).map_or("root", |(_, user)| user)
+}
+
+async fn is_on_this_machine(session: &Session, vm: &Object<Vm>) -> Result<bool> {
+    let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
+    let Some(node) = node.filter(|_| session.client.is_local()) else { return Ok(false) };
+    Ok(session.client.get("/v1/system").await?["node"] == node.as_str())
+}
+
+/// The addresses at which the guest's SSH server may be reachable: forwarded ports, then bridges.
+fn addresses(vm: &Object<Vm>, is_local: bool) -> Vec<SocketAddr> {
+    let ports = vm.spec.nics.iter().flatten().flat_map(|nic| &nic.ports);
+    let ports = ports.filter(|port| port.guest == SSH_PORT && port.protocol == Protocol::Tcp);
+    let forwarded = ports.map(|port| {
+        let address = match port.address {
+            IpAddr::V4(any) if any.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(any) if any.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+            address => address,
+        };
+        SocketAddr::new(address, port.host)
+    });
+    // The agent does not say which NIC has an address, and user networks are unreachable.
+    let bridged = vm.status.runtime.iter().filter(|runtime| {
+        !runtime.nics.is_empty() && runtime.nics.iter().all(|nic| nic.bridge.is_some())
+    });
+    let bridged = bridged.filter_map(|runtime| runtime.agent.as_ref()?.addresses.first());
+    let bridged = bridged.filter_map(|text| Some(SocketAddr::new(text.parse().ok()?, SSH_PORT)));
+    forwarded.filter(|address| is_local || !address.ip().is_loopback()).chain(bridged).collect()
+}
+
+async fn start_relay(session: &Session, name: &str) -> Result<RemoteProgram> {
+    let argv = ["/bin/sh", "-c", RELAY].map(str::to_owned).into();
+    let reason =
+        match RemoteProgram::start(session, name, ExecStart { argv, ..ExecStart::default() }).await
+        {
+            Ok(Some(program)) => return Ok(program),
+            Ok(None) => "streamed exec is not available or not permitted".to_owned(),
+            Err(failure) => failure.message,
+        };
+    Err(Failure::unreachable(format!("VM \"{name}\" has no reachable SSH port, and {reason}"))
+        .hint(format!(
+            "wait for the boot, or forward a port: `novacron set {name} --port 2222:22`"
+        )))
+}
+
+/// Relays one connection to the guest.
+async fn tunnel(listener: TcpListener, program: RemoteProgram) -> Result<()> {
+    let (connection, _) = listener.accept().await?;
+    drop(listener);
+    connection.set_nodelay(true)?;
+    let (mut from_ssh, mut to_ssh) = connection.into_split();
+    let (sender, input) = mpsc::channel(1);
+    tokio::spawn(async move {
+        let mut buffer = vec![0; 64 << 10];
+        while let Ok(count @ 1..) = from_ssh.read(&mut buffer).await
+            && sender.send(Ok(buffer[..count].to_vec())).await.is_ok()
+        {}
+    });
+    let relay = program.relay(input, mpsc::channel(1).1, async |stream, bytes| {
+        if stream == STDERR {
+            output::note(String::from_utf8_lossy(&bytes).trim_end());
+        } else {
+            // ssh reports its own end of the connection.
+            let _ = to_ssh.write_all(&bytes).await;
+        }
+        Ok(())
+    });
+    relay.await.map(drop)
+}
+
+fn cannot_run(error: &std::io::Error) -> Failure {
+    Failure::failed(format!("cannot run ssh: {error}")).hint("install the OpenSSH client")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_option_of_the_remote_command_is_not_a_login_name() {
+        let has =
+            |line: &str| has_login_option(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        assert!(has("-l ana") && has("-i key -v -lana uptime"));
+        assert!(!has("ls -l") && !has("-v ls -l") && !has("-i key ls -l"));
+    }
+}

@@ -1,0 +1,245 @@
+//! Streamed program execution on Unix guests: starts a session, enforces its time limits and cleans
+//! up after it.
+//!
+//! qemu-guest-agent returns output only after a program has exited, so two shell scripts spool the
+//! streams through files in the guest; see [`spool`].
+
+mod spool;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_driver::{Exec, Handle, StreamingExec};
+use novacron_model::compute::guest_access::{ExecEvent, ExecItem, ExecStart, INPUT_WINDOW};
+use novacron_model::{Code, Error, Result};
+use tokio::sync::mpsc::{self, Receiver, Sender};
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use super::QemuHypervisor;
+use super::guest::Guest;
+use spool::Spool;
+
+const PREPARE: &str = include_str!("exec/prepare.sh");
+/// The exit code of [`PREPARE`] for a program that does not exist.
+const NO_PROGRAM: i32 = 99;
+const POLL_FIRST: Duration = Duration::from_millis(5);
+const POLL_MAX: Duration = Duration::from_millis(250);
+/// How long a background process may hold the output open after the program has exited.
+const LINGER: Duration = Duration::from_secs(2);
+/// Time alone does not show that an overloaded guest had a chance to deliver its last output.
+const LINGER_POLLS: u64 = 15;
+/// The time between `SIGTERM` and `SIGKILL`.
+const GRACE: Duration = Duration::from_secs(2);
+/// Input frames are joined until they reach this many bytes.
+const INPUT_BATCH: usize = 512 << 10;
+const SIGHUP: u8 = 1;
+const SIGKILL: u8 = 9;
+const SIGTERM: u8 = 15;
+
+#[async_trait]
+impl StreamingExec for QemuHypervisor {
+    async fn start(
+        &self,
+        handle: &Handle,
+        program: ExecStart,
+        stdin: Receiver<Vec<u8>>,
+        signals: Receiver<u8>,
+    ) -> Result<Receiver<ExecItem>> {
+        program.validate()?;
+        let guest = self.guest(handle)?;
+        let directory = prepare(&guest, &program).await?;
+        let spool = Spool::start(guest, directory).await?;
+        let (items, receiver) = mpsc::channel(4);
+        let session = Session { spool, program, stdin, signals, items };
+        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(session.run()));
+        Ok(receiver)
+    }
+}
+
+/// A short shell script with its arguments.
+fn script(text: &str, arguments: &[&str]) -> Exec {
+    let argv = ["/bin/sh", "-c", text, "sh"].into_iter().chain(arguments.iter().copied());
+    let argv = argv.map(str::to_owned).collect();
+    Exec { argv, env: Vec::new(), stdin: Vec::new(), timeout: Duration::from_mins(1) }
+}
+
+/// Creates the spool directory and returns its path.
+async fn prepare(guest: &Arc<Guest>, program: &ExecStart) -> Result<String> {
+    let name = format!("novacron-exec-{}", Uuid::now_v7().simple());
+    let search = program.env.iter().rev().find_map(|pair| pair.strip_prefix("PATH="));
+    let arguments = [name.as_str(), program.argv[0].as_str(), search.unwrap_or_default()];
+    let exec = Exec { stdin: command(program).into_bytes(), ..script(PREPARE, &arguments) };
+    let cannot_stream = || Error::unsupported("the guest has no shell or no writable directory");
+    match guest.run_program(&exec).await {
+        Ok(output) if output.exit_code == 0 => {
+            String::from_utf8(output.stdout).map_err(|_| cannot_stream())
+        }
+        Ok(output) if output.exit_code == NO_PROGRAM => {
+            let message = format!("the guest has no executable program \"{}\"", program.argv[0]);
+            let hint = "no shell is used; for a command line, write `-- sh -c 'COMMAND'`";
+            Err(Error::invalid("argv", message).hint(hint))
+        }
+        Err(error) if error.code != Code::Invalid => Err(error),
+        Ok(_) | Err(_) => Err(cannot_stream()),
+    }
+}
+
+/// The script that reports its process id and becomes the program. It is stored in a file, which
+/// keeps the variables out of the guest's process list.
+fn command(program: &ExecStart) -> String {
+    let env = (!program.env.is_empty()).then_some("/usr/bin/env");
+    let words = env.into_iter().chain(program.env.iter().chain(&program.argv).map(String::as_str));
+    let words: Vec<_> = words.map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect();
+    format!("echo \"pid $$\" >&3\nexec {} >&8 2>&9 3>&- 8>&- 9>&-\n", words.join(" "))
+}
+
+struct Session {
+    spool: Spool,
+    program: ExecStart,
+    stdin: Receiver<Vec<u8>>,
+    signals: Receiver<u8>,
+    items: Sender<ExecItem>,
+}
+
+impl Session {
+    async fn run(mut self) {
+        let limit = self.program.timeout.map_or(Duration::MAX, |it| Duration::from_secs(it.0));
+        let result = if let Ok(result) = timeout(limit, self.relay()).await {
+            result
+        } else {
+            // The timeout is the error to report, even if the guest no longer responds.
+            let outcome = match self.terminate().await {
+                Ok(()) => "was terminated",
+                Err(_) => "may still be running",
+            };
+            let (name, seconds) = (&self.program.argv[0], limit.as_secs());
+            let message =
+                format!("program \"{name}\" did not exit within {seconds} s and {outcome}");
+            Err(Error::new(Code::Timeout, message).hint("use a longer timeout"))
+        };
+        let event = match result {
+            Ok(code) => ExecEvent::Exit { code },
+            Err(error) => ExecEvent::Error { error },
+        };
+        if self.items.send(ExecItem::Event(event)).await.is_err() {
+            // Nobody is left to receive an error.
+            let _ = self.spool.signal(SIGHUP).await;
+        }
+        drop(self.items);
+        self.spool.close().await;
+    }
+
+    /// Moves data in both directions until the program has exited, and returns its exit code.
+    async fn relay(&mut self) -> Result<i32> {
+        let (mut pause, mut active_at) = (POLL_FIRST, Instant::now());
+        let (mut event_at, mut empty_polls) = (Instant::now(), 0_u64);
+        loop {
+            let mut is_active = self.spool.read_events().await?;
+            if is_active {
+                (event_at, empty_polls) = (Instant::now(), 0);
+            }
+            for item in self.spool.read_output().await? {
+                is_active = true;
+                self.send(item).await?;
+            }
+            empty_polls += u64::from(!is_active);
+            let is_quiet = !is_active && event_at.elapsed() > LINGER && empty_polls > LINGER_POLLS;
+            if let Some(code) = self.spool.exit_code
+                && (self.spool.is_drained() || (is_quiet && self.spool.is_idle()))
+            {
+                return Ok(code);
+            }
+            if !is_active {
+                self.check_idle(active_at.elapsed())?;
+            }
+            is_active |= self.wait(if is_active { Duration::ZERO } else { pause }).await?;
+            pause = (pause * 3 / 2).min(POLL_MAX);
+            if is_active {
+                (pause, active_at) = (POLL_FIRST, Instant::now());
+            }
+        }
+    }
+
+    /// Passes an item to the client. Signals still reach the program while the client does not
+    /// read.
+    async fn send(&mut self, item: ExecItem) -> Result<()> {
+        loop {
+            tokio::select! {
+                permit = self.items.reserve() => {
+                    permit.map_err(|_| disconnected())?.send(item);
+                    return Ok(());
+                }
+                Some(number) = self.signals.recv() => self.spool.signal(number).await?,
+            }
+        }
+    }
+
+    /// Waits for at most `pause`, and returns whether input or a signal was passed on.
+    async fn wait(&mut self, pause: Duration) -> Result<bool> {
+        let input = tokio::select! {
+            // A client that has gone must not look like the end of the input.
+            biased;
+            () = self.items.closed() => return Err(disconnected()),
+            Some(number) = self.signals.recv() => {
+                return self.spool.signal(number).await.map(|()| true);
+            }
+            input = self.stdin.recv(), if self.spool.takes_input() => input,
+            () = sleep(pause) => return Ok(false),
+        };
+        let Some(mut bytes) = input else { return self.spool.close_input().await.map(|()| true) };
+        let mut frames = 1;
+        while bytes.len() < INPUT_BATCH
+            && frames < INPUT_WINDOW
+            && let Ok(more) = self.stdin.try_recv()
+        {
+            bytes.extend(more);
+            frames += 1;
+        }
+        self.send(ExecItem::Event(ExecEvent::Ack { frames })).await?;
+        self.spool.write_input(&bytes).await.map(|()| true)
+    }
+
+    fn check_idle(&self, idle: Duration) -> Result<()> {
+        let Some(limit) = self.program.idle_timeout.filter(|limit| idle.as_secs() >= limit.0)
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "program \"{}\" had no input or output for {} s; it is still running as process {} in \
+             the guest",
+            self.program.argv[0], limit.0, self.spool.pid
+        );
+        Err(Error::new(Code::Timeout, message).hint("use a longer timeout"))
+    }
+
+    async fn terminate(&mut self) -> Result<()> {
+        self.spool.signal(SIGTERM).await?;
+        let started = Instant::now();
+        while self.spool.exit_code.is_none() && started.elapsed() < GRACE {
+            sleep(POLL_FIRST * 10).await;
+            self.spool.read_events().await?;
+        }
+        self.spool.signal(SIGKILL).await
+    }
+}
+
+fn disconnected() -> Error {
+    Error::unavailable("the client disconnected")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_and_variables_are_never_interpreted() {
+        let argv = ["sh", "-c", r#"printf '%s|' "$A" "$@""#, "sh", "a'b", "$(c) `d`\n*", ""];
+        let argv = argv.map(str::to_owned).into();
+        let program = ExecStart { argv, env: vec!["A=it's $x".into()], ..ExecStart::default() };
+        let text = format!("exec 3> /dev/null 8>&1 9>&2\n{}", command(&program));
+        let output = std::process::Command::new("/bin/sh").args(["-c", &text]).output().unwrap();
+        assert_eq!(output.stdout, b"it's $x|a'b|$(c) `d`\n*||");
+    }
+}
