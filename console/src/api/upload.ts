@@ -57,7 +57,9 @@ export function fingerprint({ name, size, lastModified }: File): string {
 /** The image's state if an earlier upload used the same file and checksum, otherwise `undefined`. */
 export async function previousUploadState(project: string, name: string, file: File, sha256: string | undefined): Promise<Image['status']['state'] | undefined> {
   const { meta, spec, status } = await fetchObject('image', project, name)
-  const same = meta.annotations?.[FILE_ANNOTATION] === fingerprint(file) && (spec.sha256 ?? undefined) === sha256
+  // The server stores only the digest of `sha256:HEX` or of a `sha256sum` line.
+  const sameChecksum = spec.sha256 ? (sha256?.includes(spec.sha256) ?? false) : sha256 === undefined
+  const same = meta.annotations?.[FILE_ANNOTATION] === fingerprint(file) && sameChecksum
   return same && 'upload' in spec.source ? status.state : undefined
 }
 

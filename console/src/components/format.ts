@@ -16,20 +16,6 @@ export function bytesFlag(count: number): string {
   return unit ? `${count / unit[1]}${unit[0]}` : String(count)
 }
 
-const FACTORS: Record<string, number> = {
-  '': 1, b: 1, k: 2 ** 10, kib: 2 ** 10, m: 2 ** 20, mib: 2 ** 20, g: 2 ** 30, gib: 2 ** 30, t: 2 ** 40, tib: 2 ** 40,
-  kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12,
-}
-
-/** Parses `20GiB` or `512 M`; returns `undefined` for invalid input. A bare number is in `unit`. */
-export function parseBytes(text: string, unit = ''): number | undefined {
-  const match = /^\s*(\d+(?:\.\d+)?)\s*([a-z]*)\s*$/i.exec(text)
-  const factor = match && FACTORS[(match[2] || unit).toLowerCase()]
-  if (!match || !factor) return undefined
-  const count = Number(match[1]) * factor
-  return Number.isSafeInteger(Math.round(count)) ? Math.round(count) : undefined
-}
-
 export function cpus(milli: number): string {
   return String(Math.round(milli / 100) / 10)
 }

@@ -26,7 +26,7 @@ export function ImportImage({ project, onClose }: { project: string; onClose: ()
           />
           <TextField label="Name" value={name} placeholder={proposed} error={errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)} />
           <TextField
-            label="SHA-256 (optional)" value={sha256} className="input font-mono text-[13px]" error={errorAt(problem, 'spec.sha256')}
+            label="SHA-256 or SHA-512 (optional)" value={sha256} className="input font-mono text-[13px]" error={errorAt(problem, 'spec.sha256')}
             hint="The import fails if the checksum does not match" onChange={(e) => setSha256(e.target.value)}
           />
           <TextField label="Operating system (optional)" value={os} placeholder="Debian 12" onChange={(e) => setOs(e.target.value)} />

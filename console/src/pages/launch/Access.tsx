@@ -1,6 +1,7 @@
 // Guest access for a new VM: SSH keys, a password or cloud-init user data.
 import { TextArea, TextField } from '../../components/Field'
 import { useStored } from '../../components/hooks'
+import { isPrivateKey } from './draft'
 import type { PartProps } from './LaunchPage'
 import { useEffect, useRef } from 'react'
 
@@ -21,7 +22,7 @@ export function Access({ form, set, errors }: PartProps) {
         hint="One per line, for the image’s default user. Remembered in this browser"
         onChange={(event) => {
           set({ sshKey: event.target.value })
-          keep(event.target.value)
+          if (!isPrivateKey(event.target.value)) keep(event.target.value)
         }}
       />
       <div className="max-w-sm">

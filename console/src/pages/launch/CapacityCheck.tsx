@@ -1,6 +1,6 @@
 // Shows which nodes have capacity for the new VM.
 import { useList } from '../../api/queries'
-import { parseBytes } from '../../components/format'
+import { parseQuantity } from '../../components/quantity'
 import { StateMark } from '../../components/StateMark'
 import { capacityShortfall } from '../nodes/capacity'
 import type { LaunchForm } from './draft'
@@ -10,7 +10,7 @@ const NODES_NAMED = 4
 export function CapacityCheck({ form }: { form: LaunchForm }) {
   const nodes = useList('node', '').data?.items
   const cpus = Number(form.cpus)
-  const memory = parseBytes(form.memory, 'GiB')
+  const memory = parseQuantity(form.memory, 'memory')
   // Tenants see no nodes.
   if (!nodes?.length || !memory || !Number.isInteger(cpus)) return null
   const results = nodes.map((node) => ({ name: node.meta.name, lacks: capacityShortfall(node, cpus * 1000, memory) }))

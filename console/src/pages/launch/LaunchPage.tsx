@@ -176,5 +176,5 @@ function useForm(project: string, known: (image: string) => boolean, asked: stri
 }
 
 function byField(problem: Problem | undefined): FieldErrors {
-  return problem?.field ? { [problem.field]: problem.message } : {}
+  return problem?.field ? { [problem.field.replace(/\[\d+\]$/, '')]: problem.message } : {}
 }

@@ -1,6 +1,7 @@
 // A summary of the VM to launch.
 import type { Image } from '../../api/types'
-import { parseBytes, bytes, words } from '../../components/format'
+import { bytes, words } from '../../components/format'
+import { parseQuantity } from '../../components/quantity'
 import { DetailList } from '../../components/Page'
 import { FIRMWARES } from '../vm/hardware/Machine'
 import type { LaunchForm } from './draft'
@@ -8,7 +9,7 @@ import { machineDisks } from './machine'
 
 export function Summary({ form, image, hasDisk }: { form: LaunchForm; image: Image | undefined; hasDisk: boolean }) {
   const size = (text: string) => {
-    const count = parseBytes(text, 'GiB')
+    const count = parseQuantity(text, 'storage')
     return count ? bytes(count) : '–'
   }
   const iso = image?.status.content?.kind === 'iso'

@@ -4,7 +4,7 @@ import { cliLine, EMPTY_FORM, proposeName, readForm, readPorts } from './draft'
 const form = { ...EMPTY_FORM, image: 'debian-12', name: 'web' }
 
 test('the CLI command matches the form', () => {
-  const full = { ...form, cpus: '4', memory: '4 GiB', disk: '20', ports: '8080:80, 53:53/udp', restart: 'always' as const, labels: 'tier=web' }
+  const full = { ...form, cpus: '4', memory: '4 GiB', disk: '20g', ports: '8080:80, 53:53/udp', restart: 'always' as const, labels: 'tier=web' }
   expect(cliLine(full, true)).toBe(
     'novacron launch debian-12 web --cpus 4 --memory 4GiB --disk 20GiB --port 8080:80 --port 53:53/udp --restart always --label tier=web --no-ssh-key',
   )
@@ -85,6 +85,12 @@ test('validation errors are keyed by field', () => {
   expect(Object.keys(errors).sort()).toEqual([
     'meta.labels', 'meta.name', 'spec.cloud_init.ssh_keys', 'spec.cpus', 'spec.disks', 'spec.memory', 'spec.nics',
   ])
+})
+
+test('a size without a unit and a private key are refused', () => {
+  const { errors } = readForm({ ...form, memory: '4096', sshKey: '-----BEGIN OPENSSH PRIVATE KEY-----\nAAAA' }, true)
+  expect(errors['spec.memory']).toContain('did you mean 4096MiB?')
+  expect(errors['spec.cloud_init.ssh_keys']).toContain('private key')
 })
 
 test('port forwards are read as the command line reads them', () => {

@@ -1,6 +1,7 @@
 // The launch form's state, and its conversion to an API request and a CLI command.
 import type { CloudInit, CpuModel, Firmware, Ha, NumaPolicy, PortForward, Preset, RestartPolicy, VmDraft, VmSpec } from '../../api/types'
-import { bytesFlag, parseBytes } from '../../components/format'
+import { bytesFlag } from '../../components/format'
+import { parseQuantity, readQuantity } from '../../components/quantity'
 
 export interface LaunchForm {
   /** Its name, or an entry of the catalogue such as `debian/12`. */
@@ -68,16 +69,24 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   if (!NAME.test(form.name)) errors['meta.name'] = 'Use 1 to 63 of a-z, 0-9 and -, starting and ending with a letter or digit'
   const cpus = Number(form.cpus)
   if (!Number.isInteger(cpus) || cpus < 1 || cpus > 1024) errors['spec.cpus'] = 'Enter a whole number from 1 to 1024'
-  const memory = parseBytes(form.memory, 'GiB')
-  if (!memory) errors['spec.memory'] = 'Enter a size, such as 512MiB or 4GiB'
-  const size = hasDisk && form.disk.trim() ? parseBytes(form.disk, 'GiB') : undefined
-  if (hasDisk && form.disk.trim() && !size) errors['spec.disks'] = 'Enter a size, such as 20GiB'
+  const readSize = (field: string, text: string, measure: 'memory' | 'storage') => {
+    const count = readQuantity(text, measure)
+    if (typeof count === 'number' && count > 0) return count
+    errors[field] = typeof count === 'string' ? count : 'Enter a size greater than 0'
+    return undefined
+  }
+  const memory = readSize('spec.memory', form.memory, 'memory')
+  const size = hasDisk && form.disk.trim() ? readSize('spec.disks', form.disk, 'storage') : undefined
   const ports = readPorts(form.ports)
   if (typeof ports === 'string') errors['spec.nics'] = ports
   const labels = readLabelPairs(form.labels)
   if (!labels) errors['meta.labels'] = 'Enter key=value, separated by spaces'
-  const keys = form.sshKey.split('\n').map((line) => line.trim()).filter(Boolean)
-  if (!form.empty && !iso && !keys.every((key) => /^(ssh-|ecdsa-|sk-)\S+ \S+/.test(key))) errors['spec.cloud_init.ssh_keys'] = 'A public key begins with ssh-ed25519, ssh-rsa or ecdsa-…'
+  // The server splits the text into keys, converts other formats and names a bad line.
+  const keys = form.sshKey.trim() ? [form.sshKey.trimEnd()] : []
+  if (!form.empty && !iso && keys.length > 0) {
+    if (isPrivateKey(form.sshKey)) errors['spec.cloud_init.ssh_keys'] = 'This is a private key; paste the public key instead'
+    else if (!/AAAA|PUBLIC KEY/.test(form.sshKey)) errors['spec.cloud_init.ssh_keys'] = 'A public key begins with ssh-ed25519, ssh-rsa or ecdsa-…'
+  }
 
   const spec: VmSpec = { run: 'running', image: iso ? undefined : form.image || undefined, cpus, memory, restart: form.restart }
   if (form.ha !== 'none') spec.ha = form.ha
@@ -98,6 +107,11 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   const meta: VmDraft['meta'] = { name: form.name }
   if (labels && Object.keys(labels).length > 0) meta.labels = labels
   return { draft: { meta, spec }, errors }
+}
+
+/** A private key must not be sent or remembered. */
+export function isPrivateKey(text: string): boolean {
+  return /BEGIN [A-Z0-9 ]*PRIVATE KEY|PuTTY-User-Key-File/.test(text)
 }
 
 /** Empty unless there are two drives in a non-default order. */
@@ -173,7 +187,7 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
 }
 
 function sizeFlag(text: string): string {
-  const count = parseBytes(text, 'GiB')
+  const count = parseQuantity(text, 'storage')
   return count ? bytesFlag(count) : text.trim() || 'SIZE'
 }
 

@@ -4,14 +4,26 @@ import { setQuota } from '../../api/actions'
 import { useList } from '../../api/queries'
 import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
+import { readQuantity } from '../../components/quantity'
 import { QUOTA_RESOURCES, isBytes } from './resources'
 
-const GIB = 1024 ** 3
+/** Returns the limit or an error message. */
+function readLimit(what: string, text: string): number | string {
+  if (isBytes(what)) return readQuantity(text, what === 'memory' ? 'memory' : 'storage')
+  return /^\d+$/.test(text.trim()) ? Number(text) : 'Enter a whole number'
+}
 
 /** Empty fields are skipped. */
-function read(limits: Record<string, string>): Record<string, number> {
-  const entered = Object.entries(limits).filter(([, limit]) => limit.trim() !== '')
-  return Object.fromEntries(entered.map(([what, limit]) => [what, Math.round(Number(limit) * (isBytes(what) ? GIB : 1))]))
+function read(limits: Record<string, string>) {
+  const entered: Record<string, number> = {}
+  const errors: Record<string, string> = {}
+  for (const [what, text] of Object.entries(limits)) {
+    if (!text.trim()) continue
+    const limit = readLimit(what, text)
+    if (typeof limit === 'string') errors[what] = limit
+    else entered[what] = limit
+  }
+  return { entered, errors }
 }
 
 export function SetQuota({ onClose }: { onClose: () => void }) {
@@ -26,11 +38,10 @@ export function SetQuota({ onClose }: { onClose: () => void }) {
   const quotas = useList('quota', '').data?.items ?? []
   const [holder, setHolder] = useState('project.default')
   const [limits, setLimits] = useState<Record<string, string>>({})
-  const entered = read(limits)
+  const { entered, errors } = read(limits)
   const { requests, ...hard } = entered
-  const invalidKey = Object.entries(entered).find(([, limit]) => !(limit >= 0))?.[0]
   return (
-    <FormDialog title="Set a quota" submit="Set" onSubmit={() => setQuota(holder, { hard, requests }, quotas.some(({ meta }) => meta.name === holder))} onClose={onClose} disabled={Object.keys(entered).length === 0 || invalidKey !== undefined}>
+    <FormDialog title="Set a quota" submit="Set" onSubmit={() => setQuota(holder, { hard, requests }, quotas.some(({ meta }) => meta.name === holder))} onClose={onClose} disabled={Object.keys(entered).length === 0 || Object.keys(errors).length > 0}>
       {(problem) => (
         <>
           <SelectField label="For" data-autofocus="" value={holder} options={holders} error={errorAt(problem, 'meta.name')} onChange={(event) => setHolder(event.target.value)} />
@@ -38,8 +49,8 @@ export function SetQuota({ onClose }: { onClose: () => void }) {
             <legend className="mb-1 text-dim">Hard limits. Empty fields are left unchanged</legend>
             {[...QUOTA_RESOURCES, 'requests'].map((what) => (
               <TextField
-                key={what} label={isBytes(what) ? `${what} (GiB)` : what === 'requests' ? 'requests per second' : what} inputMode="numeric" value={limits[what] ?? ''}
-                error={what === invalidKey ? 'Enter a number' : errorAt(problem, `spec.hard.${what}`, `spec.${what}`)}
+                key={what} label={what === 'requests' ? 'requests per second' : what} inputMode={isBytes(what) ? 'text' : 'numeric'} placeholder={isBytes(what) ? 'such as 64GiB' : undefined} value={limits[what] ?? ''}
+                error={errors[what] ?? errorAt(problem, `spec.hard.${what}`, `spec.${what}`)}
                 onChange={(event) => setLimits((before) => ({ ...before, [what]: event.target.value }))}
               />
             ))}

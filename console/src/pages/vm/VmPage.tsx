@@ -121,7 +121,8 @@ function Head({ vm }: { vm: Vm }) {
 }
 
 function Reason({ vm }: { vm: Vm }) {
-  if (!vm.status.reason) return null
+  const reason = vm.status.reason ?? vm.status.warning
+  if (!reason) return null
   const failed = vm.status.state === 'failed'
-  return <p className={`mb-3 rounded-md px-3 py-2 ${failed ? 'bg-bad-soft text-bad' : 'bg-warn-soft text-warn'}`}>{sentence(vm.status.reason)}</p>
+  return <p className={`mb-3 rounded-md px-3 py-2 ${failed ? 'bg-bad-soft text-bad' : 'bg-warn-soft text-warn'}`}>{sentence(reason)}</p>
 }

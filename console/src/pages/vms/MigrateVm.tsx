@@ -5,6 +5,7 @@ import { useList } from '../../api/queries'
 import type { Vm } from '../../api/types'
 import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
+import { quantityField } from '../../components/quantityField'
 
 /** The default maximum downtime in milliseconds. */
 const DOWNTIME = 300
@@ -28,11 +29,11 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const [mode, setMode] = useState('auto')
   const [bandwidth, setBandwidth] = useState('')
   const runs = ['running', 'paused'].includes(vm.status.state)
-  const live = { max_downtime_ms: Number(downtime), mode, bandwidth: bandwidth ? Math.round(Number(bandwidth) * 2 ** 20) : undefined }
+  const live = () => ({ max_downtime_ms: Number(downtime), mode, bandwidth: quantityField('bandwidth', bandwidth, 'bandwidth') })
   return (
     <FormDialog
       title={`Migrate ${vm.meta.name}`} submit="Migrate" disabled={nodes.length === 0} onClose={onClose}
-      onSubmit={() => migrateVm(vm, { to: to || undefined, pool: pool || undefined, deadline: deadline ? Number(deadline) : undefined, ...(runs && live) })}
+      onSubmit={() => migrateVm(vm, { to: to || undefined, pool: pool || undefined, deadline: quantityField('deadline', deadline, 'duration'), ...(runs && live()) })}
     >
       {(problem) => (
         <>
@@ -49,7 +50,7 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
             />
           )}
           <TextField
-            label="Deadline (s)" type="number" min={1} value={deadline} error={errorAt(problem, 'deadline')}
+            label="Deadline" placeholder="such as 30m" value={deadline} error={errorAt(problem, 'deadline')}
             onChange={(e) => setDeadline(e.target.value)} hint="The default is 10 minutes, plus time for local disks"
           />
           {runs && (
@@ -63,7 +64,7 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
                 hint="With post-copy, the guest resumes before all memory is copied, and restarts if either node fails meanwhile"
               />
               <TextField
-                label="Bandwidth (MiB/s)" type="number" min={1} value={bandwidth} error={errorAt(problem, 'bandwidth')}
+                label="Bandwidth" placeholder="such as 100MiB/s" value={bandwidth} error={errorAt(problem, 'bandwidth')}
                 onChange={(e) => setBandwidth(e.target.value)} hint="Limits the memory transfer. Unlimited by default"
               />
             </>

@@ -6,7 +6,8 @@ import { Problem } from '../../api/client'
 import type { Volume } from '../../api/types'
 import { TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
-import { bytesFlag, parseBytes } from '../../components/format'
+import { bytesFlag } from '../../components/format'
+import { quantityField } from '../../components/quantityField'
 
 export function ChangeButton({ volume }: { volume: Volume }) {
   const [open, setOpen] = useState(false)
@@ -28,12 +29,14 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
   const [iops, setIops] = useState(limits?.iops ? String(limits.iops) : '')
   const [bandwidth, setBandwidth] = useState(limits?.bandwidth ? bytesFlag(limits.bandwidth) : '')
   const submit = async () => {
-    const newSize = parse('spec.size', size, (text) => parseBytes(text, 'GiB'))
+    const increase = /^\s*\+(.+)/.exec(size)?.[1]
+    const given = quantityField('spec.size', increase ?? size, 'storage')
+    const newSize = increase ? had + (given ?? 0) : given
     await patchVolume(volume, {
-      size: newSize === had ? undefined : (newSize ?? undefined),
+      size: newSize === had ? undefined : newSize,
       limits: {
-        iops: parse('spec.limits.iops', iops, (text) => (/^\d+$/.test(text) ? Number(text) : undefined)),
-        bandwidth: parse('spec.limits.bandwidth', bandwidth, (text) => parseBytes(text, 'MiB')),
+        iops: readIops(iops),
+        bandwidth: quantityField('spec.limits.bandwidth', bandwidth, 'bandwidth') ?? null,
       },
     })
   }
@@ -43,7 +46,7 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
         <>
           <TextField
             label="Size" data-autofocus="" value={size} error={errorAt(problem, 'spec.size')}
-            hint={`Now ${now}; it can only grow. A running guest sees the new size immediately but must grow its own file system.`}
+            hint={`Now ${now}; it can only grow, to a size or by one such as +10GiB. A running guest sees the new size immediately but must grow its own file system.`}
             onChange={(e) => setSize(e.target.value)}
           />
           <div className="grid grid-cols-2 gap-3">
@@ -57,10 +60,8 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
 }
 
 /** Returns `null` for an empty field, which removes the limit. */
-function parse(field: string, text: string, read: (text: string) => number | undefined): number | null {
+function readIops(text: string): number | null {
   if (!text.trim()) return null
-  const value = read(text.trim())
-  if (value === undefined)
-    throw new Problem({ status: 0, code: 'invalid', message: `“${text}” is not a number`, field, hint: 'enter a number, with a unit for sizes, such as 20GiB' })
-  return value
+  if (!/^\d+$/.test(text.trim())) throw new Problem({ status: 0, code: 'invalid', message: `“${text}” is not a number`, field: 'spec.limits.iops' })
+  return Number(text)
 }

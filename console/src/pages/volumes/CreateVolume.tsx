@@ -1,11 +1,10 @@
 // The form for a new volume.
 import { useState } from 'react'
 import { createVolume } from '../../api/actions'
-import { Problem } from '../../api/client'
 import { useList } from '../../api/queries'
 import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
-import { parseBytes } from '../../components/format'
+import { quantityField } from '../../components/quantityField'
 
 export function CreateVolume({ project, onClose }: { project: string; onClose: () => void }) {
   const pools = useList('pool', project).data?.items ?? []
@@ -17,9 +16,7 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
   const [image, setImage] = useState('')
 
   const submit = async () => {
-    const count = size.trim() ? parseBytes(size, 'GiB') : undefined
-    if (size.trim() && count === undefined)
-      throw new Problem({ status: 0, code: 'invalid', message: `“${size}” is not a size`, field: 'spec.size', hint: 'write a number with a unit, such as 20GiB' })
+    const count = quantityField('spec.size', size, 'storage')
     await createVolume(project, { meta: { name }, spec: { size: count, pool, format, image: image || undefined } })
   }
   return (

@@ -2,8 +2,9 @@
 import type { Vm } from '../../../api/types'
 import { TextField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'
-import { bytes, bytesFlag, parseBytes } from '../../../components/format'
+import { bytes, bytesFlag } from '../../../components/format'
 import { DetailList } from '../../../components/Page'
+import { readQuantity } from '../../../components/quantity'
 import { validationError, Section, type FormProps } from './Section'
 
 interface SizeForm {
@@ -24,8 +25,8 @@ const initialForm = (vm: Vm): SizeForm => ({ cpus: String(vm.spec.cpus), memory:
 function read(form: SizeForm) {
   const cpus = Number(form.cpus)
   if (!Number.isInteger(cpus) || cpus < 1) return validationError('spec.cpus', `“${form.cpus}” is not a number of CPUs`, 'write a whole number from 1 to 1024')
-  const memory = parseBytes(form.memory, 'GiB')
-  if (!memory) return validationError('spec.memory', `“${form.memory}” is not a size`, 'write a number with a unit, such as 4GiB')
+  const memory = readQuantity(form.memory, 'memory')
+  if (typeof memory === 'string') return validationError('spec.memory', memory)
   return { spec: { cpus, memory } }
 }
 
