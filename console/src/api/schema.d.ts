@@ -2645,7 +2645,7 @@ export interface components {
         };
         /**
          * Format: int64
-         * @description A number of bytes.
+         * @description A number of bytes. Requests may also give a string with a unit, such as `4GiB`.
          * @example 2147483648
          */
         Bytes: number;
@@ -2745,7 +2745,10 @@ export interface components {
             /** @description `network-config` version 1 or 2 (YAML). */
             network_config?: string | null;
             password?: components["schemas"]["Secret"] | null;
-            /** @description Lines of `authorized_keys` for the image's default user. */
+            /**
+             * @description Lines of `authorized_keys` for the image's default user. In a request, an entry may also be
+             *     a whole public key file, which is converted to such lines.
+             */
             ssh_keys?: string[];
             /** @description `#cloud-config`, a script, or any other form of cloud-init's user data. */
             user_data?: string | null;
@@ -3403,7 +3406,10 @@ export interface components {
             /** @description Free text such as `Debian 12`. */
             os?: string;
             pool?: components["schemas"]["Name"];
-            /** @description Lower-case hex SHA-256 that the source must have. */
+            /**
+             * @description The SHA-256 or SHA-512 that the source must have, in lower-case hex. Requests may also give
+             *     `sha256:HEX` or a line of `sha256sum` or `sha512sum`.
+             */
             sha256?: string | null;
             source: components["schemas"]["ImageSource"];
         };
@@ -4770,7 +4776,7 @@ export interface components {
         };
         /**
          * Format: int64
-         * @description A whole number of seconds.
+         * @description A whole number of seconds. Requests may also give a string with units, such as `1h30m`.
          * @example 60
          */
         Seconds: number;
@@ -5326,6 +5332,8 @@ export interface components {
             schedule?: components["schemas"]["ScheduleStatus"] | null;
             /** @description Derived from the other fields. */
             state?: components["schemas"]["VmState"];
+            /** @description Derived: a setting that is valid but will probably have no effect. */
+            warning?: string | null;
         };
         Volume: {
             meta: components["schemas"]["Meta"];

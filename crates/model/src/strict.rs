@@ -129,8 +129,8 @@ mod tests {
     fn enum_values_and_sizes_are_read_as_people_write_them() {
         let typed = json!({"firmware": "UEFI-Secure", "restart": "on-failure", "memory": "4Gi",
             "disks": [{"name": "root", "bus": "SATA"}], "notes": "UEFI"});
-        let plain = json!({"firmware": "uefi_secure", "restart": "on_failure", "memory": 1_u64 << 32,
-            "disks": [{"name": "root", "bus": "sata"}], "notes": "UEFI"});
+        let plain = json!({"firmware": "uefi_secure", "restart": "on_failure",
+            "memory": 1_u64 << 32, "disks": [{"name": "root", "bus": "sata"}], "notes": "UEFI"});
         assert_eq!(decode::<VmSpec>(typed).unwrap(), decode::<VmSpec>(plain).unwrap());
         let error = decode::<VmSpec>(json!({"firmware": "efi"})).unwrap_err();
         assert_eq!(error.field.as_deref(), Some("firmware"));

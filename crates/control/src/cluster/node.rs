@@ -2,6 +2,7 @@
 
 use novacron_model::cluster::node::{Hold, NodeSpec, NodeStatus};
 use novacron_model::request::{Draft, StopRequest};
+use novacron_model::units::Measure;
 use novacron_model::{Error, Level, Meta, Node, Object, Result, Time, key, name::Name};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
@@ -102,7 +103,11 @@ impl Resource for Node {
             .hint("run `novacron server` on the machine; the node registers itself"))
     }
 
-    fn check_change(_old: &Object<Self>, new: &Object<Self>) -> Result<()> {
+    fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
+        if old.spec.memory_reserved != new.spec.memory_reserved {
+            let checked = Measure::Memory.check_unitless(new.spec.memory_reserved.0);
+            checked.map_err(|error| error.at("spec.memory_reserved"))?;
+        }
         check(&new.spec)
     }
 

@@ -6,6 +6,7 @@ use novacron_model::storage::volume::{
     Attachment, IoLimits, Location, VolumeSpec, VolumeState, VolumeStatus,
 };
 use novacron_model::task::Action;
+use novacron_model::units::Measure;
 use novacron_model::{Bytes, Error, Image, Name, Object, Pool, Result, Vm, Volume, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
@@ -49,9 +50,12 @@ impl Resource for Volume {
     fn update(
         request: &mut Request<'_>,
         old: &Object<Self>,
-        new: Object<Self>,
+        mut new: Object<Self>,
     ) -> Result<Admitted> {
         check_not_deleting(old)?;
+        if old.spec.size != new.spec.size {
+            new.spec.size = whole_sectors(new.spec.size, "spec")?;
+        }
         let changed = [
             ("spec.pool", old.spec.pool != new.spec.pool),
             ("spec.format", old.spec.format != new.spec.format),
@@ -134,6 +138,7 @@ pub(crate) fn resolve_spec(
     spec: &mut VolumeSpec,
     path: &str,
 ) -> Result<Vec<Row>> {
+    spec.size = whole_sectors(spec.size, path)?;
     check_limits(spec.limits.as_ref(), &format!("{path}.limits"))?;
     reference::pool(request.state, txn, &spec.pool, &format!("{path}.pool"))?;
     let mut rows = vec![project_row(project), row(index::POOL, &spec.pool)];
@@ -159,13 +164,21 @@ pub(crate) fn resolve_spec(
     Ok(rows)
 }
 
+/// Rounds a requested size up to whole sectors.
+fn whole_sectors(size: Bytes, path: &str) -> Result<Bytes> {
+    let rounded = size.round_up(512);
+    // A larger number may be a small size with a unit, such as 1MB, for which the limits apply.
+    if size.0 < 100_000 {
+        Measure::Storage
+            .check_unitless(size.0)
+            .map_err(|error| error.at(format!("{path}.size")))?;
+    }
+    Ok(rounded)
+}
+
 fn check_size(size: Bytes, path: &str) -> Result<()> {
     if size < SIZE_MIN || size > SIZE_MAX {
         let message = format!("the volume size must be between {SIZE_MIN} and {SIZE_MAX}");
-        return Err(Error::invalid(format!("{path}.size"), message));
-    }
-    if !size.0.is_multiple_of(512) {
-        let message = "the volume size must be a multiple of 512 bytes";
         return Err(Error::invalid(format!("{path}.size"), message));
     }
     Ok(())

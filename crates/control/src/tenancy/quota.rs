@@ -14,6 +14,7 @@ use novacron_model::tenancy::project::organization_of;
 use novacron_model::tenancy::quota::{
     Amounts, QuotaResource, QuotaSpec, QuotaStatus, QuotaSubject,
 };
+use novacron_model::units::Measure;
 use novacron_model::{
     Code, Error, Kind, KindId, Level, Meta, Name, Object, ObjectRef, Organization, Project,
     ProjectName, Quota, Result, Time, User, Vm, key,
@@ -326,6 +327,7 @@ pub(crate) fn delete_for(state: &Snapshot, txn: &mut Txn, subject: &QuotaSubject
 impl Resource for Quota {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         check_spec(request.state, &draft.spec)?;
+        check_units(&draft.spec, None)?;
         let mut txn = Txn::new();
         require_subject(request.state, &mut txn, &draft.meta.name.parse()?)?;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
@@ -340,6 +342,7 @@ impl Resource for Quota {
         new: Object<Self>,
     ) -> Result<Admitted> {
         check_spec(request.state, &new.spec)?;
+        check_units(&new.spec, Some(&old.spec))?;
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
@@ -369,6 +372,26 @@ fn require_subject(state: &Snapshot, txn: &mut Txn, subject: &QuotaSubject) -> R
         QuotaSubject::Project(name) => require::<Project>(state, txn, name.as_str()),
         QuotaSubject::User(name) => require::<User>(state, txn, name.as_str()),
     }
+}
+
+/// Refuses a changed limit of so few bytes that its unit must be missing.
+fn check_units(new: &QuotaSpec, old: Option<&QuotaSpec>) -> Result<()> {
+    let sizes =
+        [(QuotaResource::Memory, Measure::Memory), (QuotaResource::Storage, Measure::Storage)];
+    for (name, limits, previous) in [
+        ("hard", &new.hard, old.map(|old| &old.hard)),
+        ("soft", &new.soft, old.map(|old| &old.soft)),
+    ] {
+        for (resource, measure) in sizes {
+            if let Some(limit) = limits.get(&resource)
+                && previous.and_then(|previous| previous.get(&resource)) != Some(limit)
+            {
+                let field = format!("spec.{name}.{}", resource.as_str());
+                measure.check_unitless(*limit).map_err(|error| error.at(field))?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn check_spec(state: &Snapshot, spec: &QuotaSpec) -> Result<()> {

@@ -143,9 +143,7 @@ fn invalid_vm_error_names_the_field() {
     );
     refused(
         json!({"disks": [{"name": "a", "size": 1}]}),
-        expect![[
-            r#"invalid spec.disks[0].size: the volume size must be between 1 MiB and 64 TiB"#
-        ]],
+        expect![[r#"invalid spec.disks[0].size: 1 has no unit; did you mean 1GiB?"#]],
     );
     refused(
         json!({"disks": [{"name": "a", "size": 1 << 30, "image": "debian"}]}),
@@ -576,8 +574,8 @@ fn volumes_grow_and_never_shrink() {
         ]],
     );
     check(
-        world.set::<Volume>("data", &json!({"size": now + 1})),
-        &expect![[r#"invalid spec.size: the volume size must be a multiple of 512 bytes"#]],
+        world.set::<Volume>("data", &json!({"size": 20})),
+        &expect![[r#"invalid spec.size: 20 has no unit; did you mean 20GiB?"#]],
     );
     check(
         world.set::<Volume>("data", &json!({"size": u64::MAX})),

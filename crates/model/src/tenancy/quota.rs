@@ -50,10 +50,12 @@ pub struct QuotaSpec {
     /// Limits that are never exceeded. A resource that is not listed is unlimited.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, u64>, example = json!({"vms": 10, "memory": 68_719_476_736_u64}))]
+    #[serde(deserialize_with = "amounts")]
     pub hard: Amounts,
     /// Limits that may be exceeded for the `burst` period and then act as hard limits.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, u64>, example = json!({"vms": 8}))]
+    #[serde(deserialize_with = "amounts")]
     pub soft: Amounts,
     /// Grace period for soft limits. Defaults to seven days.
     #[serde(default = "week")]
@@ -68,6 +70,34 @@ impl Default for QuotaSpec {
     fn default() -> Self {
         Self { hard: Amounts::new(), soft: Amounts::new(), burst: week(), requests: None }
     }
+}
+
+/// Decodes limits. Only those that count bytes may have a unit.
+fn amounts<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Amounts, D::Error> {
+    struct AmountsVisitor;
+
+    impl<'de> serde::de::Visitor<'de> for AmountsVisitor {
+        type Value = Amounts;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a map")
+        }
+
+        fn visit_map<A: serde::de::MapAccess<'de>>(self, mut map: A) -> Result<Amounts, A::Error> {
+            let mut amounts = Amounts::new();
+            while let Some(resource) = map.next_key::<QuotaResource>()? {
+                let amount = if resource.is_bytes() {
+                    map.next_value::<Bytes>()?.0
+                } else {
+                    map.next_value()?
+                };
+                amounts.insert(resource, amount);
+            }
+            Ok(amounts)
+        }
+    }
+
+    from.deserialize_map(AmountsVisitor)
 }
 
 fn week() -> Seconds {

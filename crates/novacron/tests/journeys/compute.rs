@@ -1,6 +1,7 @@
 //! VM lifecycle, virtual hardware and guest access.
 
 pub mod debian;
+pub mod everyday_input;
 pub mod files;
 pub mod firmware;
 pub mod first_vm;

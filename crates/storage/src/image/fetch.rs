@@ -52,8 +52,8 @@ pub async fn text(url: &str, limit: u64) -> Result<String, TextFetchError> {
             return Err(Error::unavailable(format!("{host} sent more than {limit} bytes")).into());
         }
     }
-    let no_text = |_| Error::unavailable(format!("{host} sent data that is not UTF-8 text"));
-    Ok(String::from_utf8(text).map_err(no_text)?)
+    let no_text = |error| Error::unavailable(format!("{host} sent data that {error}"));
+    Ok(novacron_model::text::decode(&text).map_err(no_text)?)
 }
 
 /// Why a text download failed.

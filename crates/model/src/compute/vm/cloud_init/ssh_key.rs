@@ -1,7 +1,7 @@
 //! Converts public key files to lines of `authorized_keys`.
 //!
-//! A file may mix OpenSSH lines, RFC 4716 and PEM blocks, and `.ppk` files, of which only the public
-//! part is read. Errors never quote the text, which may be a private key given by mistake.
+//! A file may mix OpenSSH lines, RFC 4716 and PEM blocks, and `.ppk` files, of which only the
+//! public part is read. Errors never quote the text, which may be a private key given by mistake.
 
 mod wire;
 
