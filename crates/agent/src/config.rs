@@ -44,6 +44,8 @@ pub struct HostFacts {
     pub cpus: u32,
     pub cpu_model: String,
     pub memory: Bytes,
+    /// The size of the huge page pool.
+    pub huge_pages: Bytes,
     /// NUMA cells.
     pub cells: Vec<Cell>,
     pub remarks: Vec<String>,

@@ -90,6 +90,9 @@ pub enum Command {
     /// Manage affinity and anti-affinity placement groups
     #[command(subcommand)]
     Group(verbs::RenamableCommand<novacron_model::Group>),
+    /// Manage performance profiles
+    #[command(subcommand)]
+    Profile(verbs::StandardCommand<novacron_model::Profile>),
     /// Manage VM disk snapshots and snapshot schedules
     #[command(subcommand)]
     Snapshot(storage::snapshot::SnapshotCommand),
@@ -205,6 +208,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Image(command) => storage::image::run(&session, command).await,
         Command::Network(command) => command.run(&session).await,
         Command::Group(command) => command.run(&session).await,
+        Command::Profile(command) => command.run(&session).await,
         Command::Snapshot(command) => storage::snapshot::run(&session, command).await,
         Command::Pool(command) => command.run(&session).await,
         Command::Node(command) => cluster::node::run(&session.for_cluster_scope(), command).await,

@@ -5,5 +5,6 @@ pub mod capacity;
 pub(crate) mod failover;
 pub mod group;
 pub(crate) mod migration;
+pub(crate) mod profile;
 pub mod scheduler;
 pub mod vm;

@@ -37,6 +37,7 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::Member => V::visit::<model::Member>(),
         KindId::JoinToken => V::visit::<model::JoinToken>(),
         KindId::Pool => V::visit::<model::Pool>(),
+        KindId::Profile => V::visit::<model::Profile>(),
         KindId::Token => V::visit::<model::Token>(),
         KindId::User => V::visit::<model::User>(),
         KindId::Provider => V::visit::<model::Provider>(),

@@ -1,6 +1,7 @@
 //! Access to the host that the daemon runs on: [`hardware`] discovery, usage [`metrics`],
-//! [`mounts`], pidfd-based [`process`] handles, and the fencing [`watchdog`].
+//! [`mounts`], kernel [`features`], pidfd-based [`process`] handles, and the fencing [`watchdog`].
 
+pub mod features;
 pub mod hardware;
 pub mod metrics;
 pub mod mounts;

@@ -6,4 +6,5 @@ pub mod file_mode;
 pub mod group;
 pub mod guest_access;
 pub mod placement;
+pub mod profile;
 pub mod vm;

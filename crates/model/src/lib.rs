@@ -35,6 +35,7 @@ pub use cluster::node::Node;
 pub use compute::cpu_set::CpuSet;
 pub use compute::file_mode::FileMode;
 pub use compute::group::Group;
+pub use compute::profile::Profile;
 pub use compute::vm::Vm;
 pub use error::{Code, Error, Result};
 pub use identity::grant::Grant;

@@ -83,9 +83,15 @@ impl Links {
 
     /// Creates a tap, attaches it to its bridge and brings it up.
     pub async fn open(&self, port: &Port<'_>) -> Result<Tap> {
+        self.open_queues(port, 1).await
+    }
+
+    /// Like [`Links::open`], for a NIC with this many queues.
+    pub async fn open_queues(&self, port: &Port<'_>, queues: u32) -> Result<Tap> {
         let bridge = self.bridge(port.bridge).await?;
         let name = port.link_name();
-        let fd = tap::make(&name).map_err(|error| create_error(&name, &error))?;
+        let (fd, more_queues) =
+            tap::make(&name, queues).map_err(|error| create_error(&name, &error))?;
         let Some(link) = self.find(&name).await? else {
             return Err(Error::unavailable(format!(
                 "tap {name} disappeared right after it was created"
@@ -98,7 +104,7 @@ impl Links {
         self.set(own, &name).await?;
         self.disable_ipv6(link.index).await;
         self.attach_to(link.index, &name, &bridge).await?;
-        Ok(Tap { fd, mtu: bridge.mtu })
+        Ok(Tap { fd, mtu: bridge.mtu, more_queues, vhost: Vec::new() })
     }
 
     /// Returns whether a live guest's tap is attached to its bridge.

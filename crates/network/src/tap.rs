@@ -6,6 +6,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use rustix::fs::{Mode, OFlags};
 
 const DEVICE: &str = "/dev/net/tun";
+const VHOST_DEVICE: &str = "/dev/vhost-net";
 
 /// A tap attached to a bridge. The link is removed once its descriptor has been closed everywhere.
 #[derive(Debug)]
@@ -13,6 +14,28 @@ pub struct Tap {
     pub fd: OwnedFd,
     /// The bridge's MTU in bytes.
     pub mtu: u32,
+    /// The queues after the first.
+    pub more_queues: Vec<OwnedFd>,
+    /// One vhost-net device per queue, or none.
+    pub vhost: Vec<OwnedFd>,
+}
+
+impl Tap {
+    pub fn queues(&self) -> impl Iterator<Item = &OwnedFd> {
+        [&self.fd].into_iter().chain(&self.more_queues)
+    }
+
+    /// Opens a vhost-net device for each queue.
+    pub fn open_vhost(&mut self) -> io::Result<()> {
+        let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let opened = self.queues().map(|_| rustix::fs::open(VHOST_DEVICE, flags, Mode::empty()));
+        self.vhost = opened.collect::<Result<_, _>>()?;
+        Ok(())
+    }
+
+    pub fn into_descriptors(self) -> impl Iterator<Item = OwnedFd> {
+        [self.fd].into_iter().chain(self.more_queues).chain(self.vhost)
+    }
 }
 
 /// Opens the device from which taps are made.
@@ -22,16 +45,21 @@ pub(super) fn open() -> io::Result<OwnedFd> {
 }
 
 /// Creates a tap with this name, initially down. Fails if a link with the name exists.
-pub(super) fn make(name: &str) -> io::Result<OwnedFd> {
+/// Returns its first queue and the others.
+pub(super) fn make(name: &str, queues: u32) -> io::Result<(OwnedFd, Vec<OwnedFd>)> {
+    let multiqueue = if queues > 1 { libc::IFF_MULTI_QUEUE } else { 0 };
+    let first = open_queue(name, multiqueue | libc::IFF_TUN_EXCL)?;
+    Ok((first, (1..queues).map(|_| open_queue(name, multiqueue)).collect::<io::Result<_>>()?))
+}
+
+fn open_queue(name: &str, more_flags: libc::c_int) -> io::Result<OwnedFd> {
     let fd = open()?;
     let mut request = libc::ifreq {
         ifr_name: [0; libc::IFNAMSIZ],
         // Frames carry the virtio header instead of the tun driver's: QEMU needs it to offload
         // checksums and segmentation to the host.
         ifr_ifru: libc::__c_anonymous_ifr_ifru {
-            ifru_flags: flags(
-                libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR | libc::IFF_TUN_EXCL,
-            ),
+            ifru_flags: flags(libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR | more_flags),
         },
     };
     if name.len() >= libc::IFNAMSIZ {

@@ -87,6 +87,7 @@ fn host_facts(hardware: Hardware) -> HostFacts {
         cpus: hardware.cpus,
         cpu_model: hardware.cpu_model,
         memory: hardware.memory,
+        huge_pages: novacron_host::features::huge_pages(),
         cells: hardware.cells,
         remarks,
         simulated: false,

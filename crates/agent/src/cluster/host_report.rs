@@ -95,6 +95,7 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
         cpus: host.cpus,
         cpu_model: host.cpu_model.clone(),
         memory: host.memory,
+        huge_pages: host.huge_pages,
         cells: host.cells.clone(),
         hypervisors: vec![HypervisorReport {
             driver: driver.driver.to_owned(),

@@ -26,6 +26,7 @@ mod running;
 mod snapshot;
 mod stopped;
 pub(crate) mod storage_migration;
+mod tuning;
 pub mod view;
 
 #[cfg(test)]

@@ -40,6 +40,11 @@ pub const NOUN: ResourceKind<Node> = ResourceKind::new(&[
     }),
     Column::detail("Guest CPU model", guest_cpu_models),
     Column::detail("NUMA cells", cells),
+    Column::detail("Huge pages", |node| {
+        let total = node.status.report.as_ref().map(|report| report.huge_pages);
+        let allocated = node.status.allocated.huge_pages;
+        text(&total.filter(|total| total.0 > 0).map(|total| format!("{allocated} / {total}")))
+    }),
     Column::detail("CPU overcommit", |node| text(&node.spec.cpu_overcommit)),
     Column::detail("Memory overcommit", |node| text(&node.spec.memory_overcommit)),
     Column::detail("Memory reserved", |node| size(node.spec.memory_reserved)),

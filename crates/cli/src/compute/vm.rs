@@ -31,6 +31,7 @@ mod transfer;
 
 pub use columns::NOUN;
 pub use hardware::format_pending;
+pub use placement::Numa;
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum VmCommand {

@@ -1,5 +1,5 @@
 //! The built-in objects: the default organization, project, network and pool, and the built-in
-//! roles.
+//! roles and profiles.
 
 use novacron_model::identity::role::{RoleSpec, RoleStatus};
 use novacron_model::network;
@@ -11,6 +11,7 @@ use novacron_model::{
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
+use crate::compute::profile;
 use crate::identity::role;
 use crate::tenancy::quota;
 
@@ -40,6 +41,9 @@ pub fn bootstrap(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uui
         let project = Some((project_uid, ProjectName::new(project::DEFAULT)?));
         create_default::<Network>(&mut txn, now, fresh_uid, network::DEFAULT, project)?;
     }
+    if profile::require_version(state).is_ok() {
+        profile::create_built_in(&mut txn, state, now)?;
+    }
     quota::charge(state, &mut txn, now)?;
     Ok(txn)
 }
@@ -62,7 +66,7 @@ where
     Ok(uid)
 }
 
-fn new_meta(now: Time, uid: Uuid, name: &str, project: Option<ProjectName>) -> Meta {
+pub(crate) fn new_meta(now: Time, uid: Uuid, name: &str, project: Option<ProjectName>) -> Meta {
     Meta {
         name: name.to_owned(),
         project,

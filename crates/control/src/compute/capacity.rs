@@ -15,6 +15,7 @@ use novacron_store::{CounterAdd, Snapshot, object};
 use crate::index;
 
 pub(crate) mod cells;
+pub(crate) mod huge_pages;
 
 use cells::{CELL_CPU, CELL_MEMORY, NumaMisfit, ResourceRequest};
 
@@ -48,7 +49,12 @@ fn scaled(amount: u64, factor: f64) -> u64 {
 /// The resources allocated to the VMs on a node, read from its counters.
 pub fn allocated(state: &Snapshot, node: &str) -> Allocation {
     let read = |resource: &str| u64::try_from(state.counter(&counter(resource, node))).unwrap_or(0);
-    Allocation { cpu: MilliCpu(read(CPU)), memory: Bytes(read(MEMORY)), vms: read(VMS) }
+    Allocation {
+        cpu: MilliCpu(read(CPU)),
+        memory: Bytes(read(MEMORY)),
+        vms: read(VMS),
+        huge_pages: Bytes(read(HUGE_PAGES)),
+    }
 }
 
 /// The resources allocated to one VM on a node.
@@ -57,23 +63,29 @@ pub(crate) struct VmAllocation {
     pub cpu: MilliCpu,
     pub memory: Bytes,
     pub cells: Vec<CellShare>,
+    pub huge_pages: bool,
 }
 
 impl VmAllocation {
     pub fn of(placement: &Placement) -> Self {
-        let Placement { cpu, memory, cells, .. } = placement;
-        Self { cpu: *cpu, memory: *memory, cells: cells.clone() }
+        let Placement { cpu, memory, cells, huge_pages, .. } = placement;
+        Self { cpu: *cpu, memory: *memory, cells: cells.clone(), huge_pages: *huge_pages }
     }
 
     /// The resources reserved on the target of a migration.
     pub fn reserved(migration: &Migration) -> Self {
-        let Migration { cpu, memory, cells, .. } = migration;
-        Self { cpu: *cpu, memory: *memory, cells: cells.clone() }
+        let Migration { cpu, memory, cells, huge_pages, .. } = migration;
+        Self { cpu: *cpu, memory: *memory, cells: cells.clone(), huge_pages: *huge_pages }
     }
 
     /// Records the allocation in a placement.
     pub fn write(self, placement: &mut Placement) {
-        Self { cpu: placement.cpu, memory: placement.memory, cells: placement.cells } = self;
+        Self {
+            cpu: placement.cpu,
+            memory: placement.memory,
+            cells: placement.cells,
+            huge_pages: placement.huge_pages,
+        } = self;
     }
 }
 
@@ -103,7 +115,38 @@ pub(crate) fn reallocate(
     capacities.iter_mut().for_each(cells::CellCapacity::allow_current);
     cells::release_cells(&mut capacities, &placement.cells);
     let cells = cells::refit(&capacities, request, &placement.cells, live)?;
-    Ok(VmAllocation { cpu: size.cpu, memory: size.memory, cells })
+    let huge_pages = gets_huge_pages(state, node, request, placement, live);
+    Ok(VmAllocation { cpu: size.cpu, memory: size.memory, cells, huge_pages })
+}
+
+/// Whether a VM that stays on its node gets huge pages. A running guest keeps its page size.
+fn gets_huge_pages(
+    state: &Snapshot,
+    node: &Object<Node>,
+    request: &ResourceRequest,
+    placement: &Placement,
+    live: bool,
+) -> bool {
+    if live {
+        return placement.huge_pages;
+    }
+    let others = huge_pages::without(allocated(state, node.name()), placement);
+    huge_pages::granted(node, &others, request)
+}
+
+/// Whether a changed allocation on ordinary pages leaves the node's free huge pages untouched.
+pub(crate) fn fits_page_size(
+    state: &Snapshot,
+    node: &Object<Node>,
+    from: &Placement,
+    to: &VmAllocation,
+) -> bool {
+    if to.huge_pages || !from.huge_pages && to.memory <= from.memory {
+        return true;
+    }
+    let others = huge_pages::without(allocated(state, node.name()), from);
+    let used = others.memory.0.saturating_sub(from.memory.0) + to.memory.0;
+    of(node).is_some_and(|total| used + huge_pages::unused(node, &others).0 <= total.memory.0)
 }
 
 /// Returns a corrected allocation for a placed VM, with the counter updates. A correction is needed
@@ -122,10 +165,14 @@ pub(crate) fn corrected_allocation(
     let costs_more = request.pinned && size.cpu > placement.cpu;
     let has_cells = node.status.report.as_ref().is_some_and(|report| report.cells.len() > 1);
     let uncounted = has_cells && placement.cells.is_empty();
-    if !(shrinks || costs_more || uncounted) {
+    let repaged = gets_huge_pages(state, node, request, placement, live) != placement.huge_pages;
+    if !(shrinks || costs_more || uncounted || repaged) {
         return None;
     }
     let share = reallocate(state, node, request, placement, live).ok()?;
+    if !fits_page_size(state, node, placement, &share) {
+        return None;
+    }
     let adds = resize(node, placement, &share);
     let is_over =
         |add: &CounterAdd| add.max.is_some_and(|max| state.counter(&add.name) + add.delta > max);
@@ -174,6 +221,9 @@ fn amounts(node: &str, share: &VmAllocation) -> BTreeMap<String, i64> {
         (counter(CPU, node), signed(share.cpu.0)),
         (counter(MEMORY, node), signed(share.memory.0)),
     ]);
+    if share.huge_pages {
+        amounts.insert(counter(HUGE_PAGES, node), signed(share.memory.0));
+    }
     for cell in &share.cells {
         amounts.insert(cell_counter(CELL_CPU, node, cell.cell), signed(cell.cpu.0));
         amounts.insert(cell_counter(CELL_MEMORY, node, cell.cell), signed(cell.memory.0));
@@ -191,6 +241,7 @@ fn limits(node: &Object<Node>) -> BTreeMap<String, i64> {
     let mut limits = BTreeMap::from([
         (counter(CPU, name), signed(total.cpu.0)),
         (counter(MEMORY, name), signed(total.memory.0)),
+        (counter(HUGE_PAGES, name), signed(report.huge_pages.0)),
     ]);
     for (cell, total) in report.cells.iter().zip(cells::split_capacity(total, report)) {
         limits.insert(cell_counter(CELL_CPU, name, cell.cell), signed(total.cpu.0));
@@ -215,6 +266,7 @@ pub(crate) fn exhausted(name: &str) -> Error {
         CELL_MEMORY => format!("NUMA cell {part} of node \"{node}\" has too little free memory"),
         PINNED => format!("CPU {part} of node \"{node}\" is already pinned to another VM"),
         CPU => format!("node \"{node}\" does not have enough free CPU"),
+        HUGE_PAGES => format!("node \"{node}\" does not have enough free huge pages"),
         other => format!("node \"{node}\" does not have enough free {other}"),
     };
     Error::new(Code::Exhausted, message).hint("delete VMs on that node, or request less")
@@ -224,7 +276,8 @@ pub(crate) fn exhausted(name: &str) -> Error {
 /// name, counter value, sum).
 pub fn recount(state: &Snapshot, node: &str) -> Vec<(String, i64, i64)> {
     let placed = object::indexed::<Vm>(state, index::NODE, node);
-    let mut sums = BTreeMap::from([CPU, MEMORY, VMS].map(|resource| (counter(resource, node), 0)));
+    let mut sums =
+        BTreeMap::from([CPU, MEMORY, HUGE_PAGES, VMS].map(|resource| (counter(resource, node), 0)));
     for resource in [CELL_CPU, CELL_MEMORY, PINNED] {
         let prefix = format!("{}/", counter(resource, node));
         sums.extend(state.counters(&prefix).map(|(name, _)| (name.to_owned(), 0)));
@@ -254,6 +307,7 @@ fn allocation_on(vm: &Object<Vm>, node: &str) -> Option<VmAllocation> {
 const CPU: &str = "cpu";
 const MEMORY: &str = "memory";
 const VMS: &str = "vms";
+const HUGE_PAGES: &str = "huge_pages";
 /// Counter per physical CPU: 1 if the CPU is pinned to a VM.
 const PINNED: &str = "pinned";
 

@@ -55,6 +55,7 @@ pub(crate) const PLACEMENT: &str = "placement";
 
 impl Resource for Vm {
     fn fill_draft(request: &Request<'_>, draft: &mut Value) -> Result<()> {
+        super::profile::fill_draft(request.state, draft)?;
         image_defaults::fill(request, draft)
     }
 

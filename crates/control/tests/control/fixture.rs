@@ -86,6 +86,7 @@ impl World {
             cpus,
             cpu_model: "sim".into(),
             memory,
+            huge_pages: Bytes(0),
             cells: vec![],
             hypervisors: vec![driver],
             remarks: vec![],

@@ -23,6 +23,7 @@ mod migrations;
 mod networks;
 mod numa;
 mod placement;
+mod profiles;
 mod properties;
 mod providers;
 mod quotas;

@@ -18,6 +18,7 @@ mod streaming;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_model::Result;
+use novacron_model::compute::profile::TuningState;
 use novacron_model::compute::vm::{Cpu, Platform};
 use uuid::Uuid;
 
@@ -76,6 +77,11 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// Returns the machine type of a live guest, if the driver has machine types.
     async fn platform(&self, _handle: &Handle) -> Result<Option<Platform>> {
         Ok(None)
+    }
+
+    /// Returns which of a live guest's tuning options are in effect.
+    async fn tuning(&self, _handle: &Handle) -> Result<Vec<TuningState>> {
+        Ok(Vec::new())
     }
 
     /// Finds the live process with this uid, however it was started. Used to adopt a guest when the

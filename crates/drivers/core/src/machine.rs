@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use novacron_model::CpuSet;
+use novacron_model::compute::profile::ProfileSpec;
 use novacron_model::compute::vm::{
     Cpu, DiskBus, Firmware, Layout, NicModel, NumaPolicy, Platform, Preset, Protocol,
 };
@@ -24,6 +25,11 @@ pub struct Machine {
     pub cpu: Option<Cpu>,
     /// The machine type. `None` selects the hypervisor's newest.
     pub platform: Option<Platform>,
+    /// Tuning options; the driver leaves out those that the host lacks. It ignores `pinned` and
+    /// `numa`, which `affinity` and `cells` express.
+    pub tuning: Option<ProfileSpec>,
+    /// Huge pages are reserved for the guest's memory.
+    pub huge_pages: bool,
     pub memory: Bytes,
     /// The guest's NUMA nodes; their CPUs and memory add up to the machine's. If empty, the guest
     /// sees one node and the host places its memory freely.

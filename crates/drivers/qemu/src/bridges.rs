@@ -7,7 +7,7 @@ use futures::stream::BoxStream;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use super::{QemuHypervisor, Shared};
+use super::{QemuHypervisor, Shared, tuning};
 use novacron_driver::{BRIDGES_NEED_ROOT, Bridges, Handle, Machine, NicLink, NicPort};
 use novacron_network::{Links, Port, Tap};
 
@@ -56,16 +56,26 @@ impl Shared {
     pub(super) async fn taps(&self, machine: &Machine) -> Result<BTreeMap<usize, Tap>> {
         let mut taps = BTreeMap::new();
         for port in ports(machine.uid, &machine.nics) {
-            taps.insert(port.index, self.links()?.open(&port).await?);
+            taps.insert(port.index, self.open_tap(machine, &port).await?);
         }
         Ok(taps)
+    }
+
+    async fn open_tap(&self, machine: &Machine, port: &Port<'_>) -> Result<Tap> {
+        let nic = &machine.nics[port.index];
+        let mut tap = self.links()?.open_queues(port, tuning::net_queues(machine, nic)).await?;
+        if tuning::uses_vhost_net(machine, nic) {
+            let failed = |error| Error::unavailable(format!("cannot open /dev/vhost-net: {error}"));
+            tap.open_vhost().map_err(failed)?;
+        }
+        Ok(tap)
     }
 
     /// Opens the tap of one NIC; `None` if it is not on a bridge.
     pub(super) async fn tap(&self, machine: &Machine, index: usize) -> Result<Option<Tap>> {
         let port = ports(machine.uid, &machine.nics).find(|port| port.index == index);
         match port {
-            Some(port) => self.links()?.open(&port).await.map(Some),
+            Some(port) => self.open_tap(machine, &port).await.map(Some),
             None => Ok(None),
         }
     }

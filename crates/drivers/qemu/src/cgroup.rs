@@ -7,12 +7,17 @@
 //! A guest starts in the daemon's cgroup and is moved once it responds, because a process cannot
 //! create threads while the kernel moves it. If the daemon dies in between, the next one moves it.
 
+mod cpu;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use novacron_model::compute::profile::ProfileSpec;
 use uuid::Uuid;
+
+use cpu::CpuController;
 
 const UNDELEGATED: &str = "novacron";
 
@@ -24,6 +29,7 @@ pub(super) struct Cgroups {
     /// `<mount>/novacron` in the hierarchies with a delegated cgroup. Adopted guests may come from
     /// there.
     undelegated: Vec<PathBuf>,
+    cpu: Option<CpuController>,
 }
 
 impl Cgroups {
@@ -45,7 +51,40 @@ impl Cgroups {
                 cgroups.undelegated.extend(service.map(|_| mount.join(UNDELEGATED)));
             }
         }
+        cgroups.cpu = CpuController::probe(&cgroups.parents, &mounts, &memberships);
         cgroups
+    }
+
+    pub fn has_cpu_controller(&self) -> bool {
+        self.cpu.is_some()
+    }
+
+    /// Sets the CPU weight and limit of a guest after [`Self::add_process`].
+    pub fn limit_cpu(
+        &self,
+        uid: Uuid,
+        pid: u32,
+        tuning: &ProfileSpec,
+        is_alive: impl Fn() -> bool,
+    ) {
+        let Some(cpu) = self.cpu.as_ref().filter(|_| is_alive()) else { return };
+        let Err(error) = cpu.apply(uid, pid, tuning) else { return };
+        if is_alive() {
+            tracing::warn!(%uid, %error, "cannot set the guest's CPU weight and limit");
+        }
+        // This succeeds only if the process has exited.
+        let _ = fs::remove_dir(cpu.group(uid));
+    }
+
+    /// Creates a guest's cgroup. A delegated cgroup holds the daemon itself, and systemd starts the
+    /// next daemon in it. Such a cgroup can pass the CPU controller only to threaded children.
+    fn make_group(&self, parent: &Path, group: &Path) -> io::Result<()> {
+        make(group)?;
+        let has_controller = matches!(&self.cpu, Some(CpuController::V2(cpu)) if cpu == parent);
+        if has_controller && !self.undelegated.is_empty() {
+            fs::write(group.join("cgroup.type"), "threaded")?;
+        }
+        Ok(())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -62,7 +101,8 @@ impl Cgroups {
             if !is_alive() || has_process(&group, pid) {
                 continue;
             }
-            let moved = make(&group)
+            let moved = self
+                .make_group(parent, &group)
                 .and_then(|()| fs::write(group.join("cgroup.procs"), format!("{pid}\n")));
             if let Err(error) = moved {
                 tracing::debug!(%uid, %error, group = %group.display(), "no cgroup for the guest");
@@ -75,6 +115,9 @@ impl Cgroups {
 
     /// Removes the guest's cgroups. Its process must have exited.
     pub fn remove(&self, uid: Uuid) {
+        if let Some(cpu @ CpuController::V1(_)) = &self.cpu {
+            let _ = fs::remove_dir(cpu.group(uid));
+        }
         for parent in self.parents.iter().chain(&self.undelegated) {
             // Fails while the kernel is still tearing down the process, or if the cgroup does not
             // exist. An empty cgroup is harmless and is reused at the next start.
@@ -101,7 +144,9 @@ fn is_delegated(group: &Path) -> bool {
 }
 
 fn has_process(group: &Path, pid: u32) -> bool {
-    let members = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
+    // A threaded cgroup lists only threads.
+    let read = |file| fs::read_to_string(group.join(file));
+    let members = read("cgroup.procs").or_else(|_| read("cgroup.threads")).unwrap_or_default();
     members.lines().any(|member| member == pid.to_string())
 }
 

@@ -8,11 +8,12 @@ mod drives;
 mod firmware;
 pub(crate) mod slots;
 mod syntax;
+pub(super) mod tuning;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::IpAddr;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
 use novacron_model::compute::vm::{NicModel, NumaPolicy, Preset, Protocol};
@@ -77,9 +78,14 @@ pub(super) struct Backends {
 }
 
 pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Result<Vec<OsString>> {
-    let mut args = Args { backends: context.backends.clone(), ..Args::default() };
+    let mut args = Args {
+        backends: context.backends.clone(),
+        io_threads: tuning::io_threads(machine),
+        ..Args::default()
+    };
     args.identity(machine, context)?;
-    args.memory(&machine.cells);
+    args.tuning(machine);
+    args.memory(machine);
     args.hotplug_slots(machine);
     args.channels(context)?;
     args.firmware(machine, context.firmware.as_ref(), context.tpm)?;
@@ -112,6 +118,7 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
 #[derive(Default)]
 struct Args {
     items: Vec<OsString>,
+    io_threads: usize,
     backends: Backends,
     has_scsi: bool,
     /// The number of SATA ports assigned so far.
@@ -181,17 +188,23 @@ impl Args {
     }
 
     /// Adds a memory backend, bound to host cells, for each NUMA node of the guest.
-    fn memory(&mut self, cells: &[GuestCell]) {
-        if let [only] = cells {
-            // Use QEMU's default name, so that guests can migrate between bound and unbound memory.
-            self.json("-object", backend("pc.ram", only));
+    fn memory(&mut self, machine: &Machine) {
+        let cells = &machine.cells[..];
+        // Use QEMU's default name, so that guests can migrate between bound and unbound memory.
+        let single = match cells {
+            [only] => Some(backend("pc.ram", only)),
+            [] if machine.huge_pages => Some(json!({"id": "pc.ram", "size": machine.memory.0})),
+            _ => None,
+        };
+        if let Some(single) = single {
+            self.json("-object", tuning::page_size(machine, single));
             self.option("-machine", "memory-backend=pc.ram");
             return;
         }
         let mut next = 0;
         for (number, cell) in cells.iter().enumerate() {
             let id = format!("cell{number}");
-            self.json("-object", backend(&id, cell));
+            self.json("-object", tuning::page_size(machine, backend(&id, cell)));
             let cpus = match cell.cpus {
                 0 => String::new(),
                 count => format!(",cpus={next}-{}", next + count - 1),
@@ -241,8 +254,10 @@ impl Args {
     fn nic(&mut self, index: usize, nic: &NicPort, tap: Option<&Tap>) -> Result<()> {
         let id = format!("net{index}");
         if let Some(tap) = tap {
-            let fd = tap.fd.as_raw_fd().to_string();
-            self.netdev(json!({"type": "tap", "id": id, "fd": fd}));
+            let number = |fd: &OwnedFd| fd.as_raw_fd().to_string();
+            let queues: Vec<_> = tap.queues().map(number).collect();
+            let vhost: Vec<_> = tap.vhost.iter().map(number).collect();
+            self.netdev(tuning::tap_backend(&id, &queues, &vhost));
         } else {
             let forwards: Vec<Value> = nic.forwards.iter().map(forward).collect::<Result<_>>()?;
             self.netdev(json!({"type": "user", "id": id, "hostfwd": forwards}));
@@ -258,6 +273,7 @@ impl Args {
             // Virtio drivers adopt this MTU; other NIC models must learn it from DHCP.
             device["host_mtu"] = tap.mtu.into();
         }
+        tuning::multiqueue(tap.map_or(1, |tap| tap.queues().count()), &mut device);
         self.place_nic(index, &mut device);
         self.json("-device", device);
         Ok(())

@@ -5,6 +5,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use novacron_driver::Drive;
+use novacron_model::compute::profile::ProfileSpec;
 use serde_json::{Value, json};
 
 /// The I/O mode of one disk. The default uses the host's page cache.
@@ -12,17 +13,23 @@ use serde_json::{Value, json};
 pub(super) struct DiskIo {
     /// Bypasses the host's page cache.
     pub direct: bool,
+    pub io_uring: bool,
 }
 
 impl DiskIo {
     /// Disks on shared storage bypass the page cache, which would hold stale data after the guest
     /// has run on another node.
-    pub fn for_drive(drive: &Drive) -> Self {
-        Self { direct: drive.shared && supports_direct(&drive.path) }
+    pub fn for_drive(drive: &Drive, tuning: Option<&ProfileSpec>) -> Self {
+        let direct = drive.shared || tuning.is_some_and(|tuning| tuning.direct_io);
+        let io_uring = tuning.is_some_and(|tuning| tuning.io_uring);
+        Self { direct: direct && supports_direct(&drive.path), io_uring }
     }
 
     /// Adds the options to a disk's block node.
     pub fn apply(self, mut block: Value) -> Value {
+        if self.io_uring {
+            block["file"]["aio"] = json!("io_uring");
+        }
         if self.direct {
             block["cache"] = json!({"direct": true});
             block["file"]["cache"] = json!({"direct": true});
@@ -47,10 +54,11 @@ mod tests {
 
     #[test]
     fn direct_io_does_not_extend_to_the_backing_image() {
-        let block = DiskIo { direct: true }.apply(json!({"file": {}, "backing": {}}));
+        let block =
+            DiskIo { direct: true, io_uring: false }.apply(json!({"file": {}, "backing": {}}));
         assert_eq!(block["file"]["cache"]["direct"], true);
         assert_eq!(block["backing"]["cache"]["direct"], false);
-        let raw = DiskIo { direct: true }.apply(json!({"file": {}}));
+        let raw = DiskIo { direct: true, io_uring: false }.apply(json!({"file": {}}));
         assert!(raw.get("backing").is_none());
     }
 

@@ -66,7 +66,7 @@ impl Hotplug for QemuHypervisor {
         machine: &Machine,
         drive: &Drive,
     ) -> Result<()> {
-        self.guest(handle)?.attach_in_slot(machine, drive).await
+        self.guest(handle)?.attach_in_slot(&self.shared.supported(machine), drive).await
     }
 
     async fn set_cpus(&self, handle: &Handle, machine: &Machine) -> Result<()> {
@@ -75,12 +75,12 @@ impl Hotplug for QemuHypervisor {
     }
 
     async fn set_memory(&self, handle: &Handle, machine: &Machine) -> Result<()> {
-        self.guest(handle)?.set_memory(machine).await
+        self.guest(handle)?.set_memory(&self.shared.supported(machine)).await
     }
 
     async fn set_nics(&self, handle: &Handle, machine: &Machine, keep: usize) -> Result<()> {
         let guest = self.guest(handle)?;
-        guest.set_nics(&self.shared, machine, keep).await
+        guest.set_nics(&self.shared, &self.shared.supported(machine), keep).await
     }
 }
 
@@ -166,7 +166,7 @@ impl Guest {
             return Ok(node);
         }
         let node = format!("plug-{}", drive.serial);
-        let io = super::disk_io::DiskIo::for_drive(drive);
+        let io = super::disk_io::DiskIo::for_drive(drive, None);
         self.add_block(io.apply(command::disk_block(&node, drive)?)).await?;
         Ok(node)
     }

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! * `run_dir`, `log`: files on disk; `probe`, `platform`: what a QEMU binary or process has.
-//! * `command`, `cpu`, `disk_io`, `spawn`, `user`, `cgroup`: starting QEMU.
+//! * `command`, `cpu`, `disk_io`, `tuning`, `spawn`, `user`, `cgroup`: starting QEMU.
 //! * `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it exited.
 //! * `vm_state`, `tpm`: VM state that persists across starts, and the TPM emulator.
 //! * `serial`, `vnc`, `agent` (`qga`), `snapshots`, `resize`, `hotplug` (`fdset`), `freeze`,
@@ -56,6 +56,7 @@ mod spawn;
 mod start;
 mod status;
 mod tpm;
+mod tuning;
 mod user;
 pub(crate) mod vm_state;
 mod vnc;
@@ -67,6 +68,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use novacron_model::compute::profile::TuningState;
 use novacron_model::compute::vm::Platform;
 use novacron_model::{Error, Result};
 use serde_json::Value;
@@ -168,6 +170,8 @@ struct Shared {
     config: QemuConfig,
     accelerator: Accelerator,
     features: probe::QemuFeatures,
+    /// Why the kernel offers no `io_uring`.
+    no_io_uring: Option<&'static str>,
     /// See [`user`].
     own_users: bool,
     /// `<data>/run`.
@@ -212,6 +216,7 @@ impl QemuHypervisor {
         let shared = Arc::new(Shared {
             accelerator,
             features,
+            no_io_uring: novacron_host::features::why_no_io_uring(),
             own_users: root && as_root.is_none(),
             cgroups: Cgroups::probe(),
             links: open_links()?,
@@ -319,6 +324,10 @@ impl Hypervisor for QemuHypervisor {
 
     async fn platform(&self, handle: &Handle) -> Result<Option<Platform>> {
         self.guest(handle)?.platform().await.map(Some)
+    }
+
+    async fn tuning(&self, handle: &Handle) -> Result<Vec<TuningState>> {
+        Ok(tuning::TuningRecord::read(&self.guest(handle)?.run)?.states)
     }
 
     async fn find(&self, uid: Uuid) -> Result<Option<Handle>> {
@@ -502,6 +511,10 @@ impl Shared {
         tokio::task::spawn_blocking(move || {
             let is_alive = || !guest.exited.is_cancelled();
             cgroups.add_process(uid, pid, is_alive);
+            let options = tuning::TuningRecord::read(&guest.run).ok().and_then(|it| it.options);
+            if let Some(options) = options {
+                cgroups.limit_cpu(uid, pid, &options, is_alive);
+            }
             if tpm.exists() {
                 for pid in tpm::processes(&tpm) {
                     cgroups.add_process(uid, pid, is_alive);

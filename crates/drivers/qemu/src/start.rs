@@ -39,6 +39,9 @@ impl Shared {
     async fn start_guest(self: &Arc<Self>, machine: &Machine) -> Result<Handle> {
         let run = RunDir::new(&self.runs, machine.uid);
         lock(&self.exit_reasons).remove(&machine.uid);
+        run.create()?;
+        self.tuning_record(machine).write(&run)?;
+        let machine = &self.supported(machine);
         let taps = self.taps(machine).await?;
         let pid = self.launch(machine, &run, taps)?;
         let Some(process) = self.process(machine.uid, pid)? else {
@@ -80,7 +83,6 @@ impl Shared {
             // QEMU ignores the header's backing file: it is given the image explicitly, or none.
             qcow2::check_names((&drive.path, drive.format), true)?;
         }
-        run.create()?;
         // Remove the markers of the previous process.
         run.unmark()?;
         let user = self.own_users.then(|| user::uid_for(machine.uid));
@@ -106,7 +108,11 @@ impl Shared {
             taps: &taps,
             backends: command::Backends {
                 no_json_netdev: self.features.no_json_netdev,
-                disks: machine.drives.iter().map(DiskIo::for_drive).collect(),
+                disks: machine
+                    .drives
+                    .iter()
+                    .map(|drive| DiskIo::for_drive(drive, machine.tuning.as_ref()))
+                    .collect(),
             },
             pid_file: &run.pid_file(),
             serial_log: serial_log.live_path(),
@@ -135,7 +141,7 @@ impl Shared {
                 .into_iter()
                 .map(OwnedFd::from)
                 .chain(tpm)
-                .chain(taps.into_values().map(|tap| tap.fd))
+                .chain(taps.into_values().flat_map(Tap::into_descriptors))
                 .collect(),
         };
         launch.start().map_err(|error| no_qemu(&self.config.binary, &error))

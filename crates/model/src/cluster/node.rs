@@ -271,6 +271,9 @@ pub struct Allocation {
     pub cpu: MilliCpu,
     pub memory: Bytes,
     pub vms: u64,
+    /// The part of `memory` that is backed by huge pages.
+    #[serde(default)]
+    pub huge_pages: Bytes,
 }
 
 /// Resource allocation of a NUMA cell.
@@ -314,6 +317,9 @@ pub struct NodeReport {
     pub cpus: u32,
     pub cpu_model: String,
     pub memory: Bytes,
+    /// The part of `memory` that the kernel has set aside as 2 MiB pages.
+    #[serde(default)]
+    pub huge_pages: Bytes,
     /// NUMA cells, sorted by number.
     #[serde(default)]
     pub cells: Vec<Cell>,

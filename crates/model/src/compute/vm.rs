@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::compute::profile::ProfileSpec;
 use crate::kind::{
     AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
     VerbResponse, Visibility, WriteCheck,
@@ -187,6 +188,12 @@ pub struct VmSpec {
     /// Pin each virtual CPU to a dedicated physical CPU that no other VM uses.
     #[serde(default)]
     pub pinned: bool,
+    /// The performance profile; `balanced` for a new VM. A VM without one is not tuned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub profile: Option<Name>,
+    /// The profile's options, copied when it was assigned. Remove them to have them copied again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tuning: Option<ProfileSpec>,
     /// The image that the VM was created from. A bundle's kernel is booted directly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<ImageName>,
@@ -256,6 +263,8 @@ impl Default for VmSpec {
             max_memory: None,
             numa: NumaPolicy::default(),
             pinned: false,
+            profile: None,
+            tuning: None,
             image: None,
             disks: Vec::new(),
             nics: None,
@@ -461,6 +470,9 @@ pub struct Placement {
     /// The reservation per NUMA cell. Empty on a single-cell node unless the VM is `pinned`.
     #[serde(default)]
     pub cells: Vec<CellShare>,
+    /// The memory is reserved from the node's huge pages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub huge_pages: bool,
 }
 
 impl Placement {

@@ -67,6 +67,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
         started: SystemClock.now(),
         cpus: size.cpus,
         cpu_model: "sim".to_owned(),
+        huge_pages: novacron_model::Bytes(0),
         memory: size.memory,
         cells: Vec::new(),
         hypervisors: vec![driver],

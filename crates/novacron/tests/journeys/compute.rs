@@ -8,5 +8,6 @@ pub mod first_vm;
 pub mod first_week;
 pub mod hardware;
 pub mod presets;
+pub mod profiles;
 pub mod qemu_crash;
 pub mod yaml_limits;

@@ -3,3 +3,4 @@
 pub mod crashes;
 pub mod live;
 pub mod local_disks;
+pub mod qemu_versions;

@@ -5,6 +5,7 @@ pub mod install;
 pub mod interface;
 pub mod package;
 pub mod previous;
+pub mod real_hosts;
 pub mod system_install;
 pub mod test_host;
 pub mod upgrades;

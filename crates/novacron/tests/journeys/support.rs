@@ -2,5 +2,6 @@
 
 pub mod cluster;
 pub mod daemon;
+pub mod debs;
 pub mod halting_tool;
 pub mod qmp;

@@ -107,6 +107,7 @@ impl SimNode {
                 cpus: CPUS,
                 cpu_model: "simulated".to_owned(),
                 memory: MEMORY,
+                huge_pages: Bytes(0),
                 cells: cells(self.options.cells),
                 remarks: vec!["hosts and guests are simulated; nothing runs".to_owned()],
                 simulated: true,

@@ -244,8 +244,9 @@ impl Actor {
             && vm.status.migration.is_none()
             && !self.local_state.platform_read
         {
-            self.local_state.platform_read =
-                platform::record(&self.node, guest, &mut self.runtime).await;
+            self.local_state.platform_read = platform::record(&self.node, guest, &mut self.runtime)
+                .await
+                && super::tuning::record(&self.node, vm, guest, &mut self.runtime).await;
         }
         Ok(Observations {
             guest,

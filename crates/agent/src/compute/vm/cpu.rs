@@ -14,7 +14,9 @@ pub(super) fn baseline(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Option
     let local = node.config.hypervisor.capabilities();
     let own = local.cpu.as_ref().filter(|_| vm.spec.cpu_model == CpuModel::Baseline)?;
     let peers = peers(node, state);
-    Some(own.in_common(peers.iter().filter_map(|remote| remote.cpu.as_ref())))
+    let common = own.in_common(peers.iter().filter_map(|remote| remote.cpu.as_ref()));
+    // A VM without a profile keeps the CPU family that its guest was installed on.
+    Some(if vm.spec.profile.is_some() { common } else { Cpu { kvm: None, ..common } })
 }
 
 /// The hypervisors in the cluster that this node's guests could migrate to.

@@ -252,6 +252,8 @@ mod tests {
             cpus: 1,
             cpu: None,
             platform: None,
+            tuning: None,
+            huge_pages: false,
             memory: Bytes::mib(16),
             cells: Vec::new(),
             affinity: None,

@@ -122,6 +122,8 @@ pub(super) fn without_storage(
         cpus: vm.spec.cpus,
         cpu: None,
         platform: None,
+        tuning: vm.spec.tuning,
+        huge_pages: placement.huge_pages,
         memory: vm.spec.memory,
         cells: affinity::cells(&node.config.host.cells, vm),
         affinity: affinity::for_new_guest(node, state, vm),

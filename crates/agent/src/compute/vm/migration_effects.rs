@@ -59,6 +59,7 @@ fn incoming_vm(vm: &Object<Vm>) -> Object<Vm> {
         placement.epoch += 1;
         let migration = vm.status.migration.as_ref();
         placement.cells = migration.map(|it| it.cells.clone()).unwrap_or_default();
+        placement.huge_pages = migration.is_some_and(|it| it.huge_pages);
     }
     incoming
 }

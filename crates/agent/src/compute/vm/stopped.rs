@@ -20,6 +20,7 @@ pub fn decide(view: &View<'_>) -> Decision {
     }
     (runtime.handle, runtime.pid, runtime.agent) = (None, None, None);
     runtime.nics.clear();
+    runtime.tuning.clear();
     // Cleared only now, because the process holds its hardware until it is gone.
     (runtime.hardware, runtime.plugging) = (None, None);
     runtime.begun.clear();

@@ -135,7 +135,7 @@ pub struct ActorState {
     pub woken: Option<StopRequestId>,
     /// The generation for which pause or resume was tried.
     pub tried: Option<u64>,
-    /// The live guest's machine type has been read from its process.
+    /// The live guest's machine type and tuning have been read from its driver.
     pub platform_read: bool,
     /// Why NICs could not be plugged in.
     pub unpluggable: Option<Unpluggable>,

@@ -32,6 +32,9 @@ pub struct HardwareArgs {
     /// Most memory that the running guest can get [default: 4 times --memory, at least 16GiB]
     #[arg(long, value_name = "SIZE", value_parser = memory_size)]
     pub max_memory: Option<Bytes>,
+    /// Performance profile: balanced (the default), throughput, low-latency, dense or a custom one
+    #[arg(long, value_name = "PROFILE")]
+    pub profile: Option<String>,
     /// Add a virtual TPM 2.0
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub tpm: Option<bool>,
@@ -117,6 +120,7 @@ impl HardwareArgs {
         put(spec, "cpu_model", self.cpu_model.as_ref().map(api_name));
         put(spec, "max_cpus", self.max_cpus);
         put(spec, "max_memory", self.max_memory.map(whole_mib));
+        put(spec, "profile", self.profile.as_deref());
         put(spec, "tpm", self.tpm);
         put(spec, "boot", Some(self.boot.as_slice()).filter(|boot| !boot.is_empty()));
         put(spec, "protected", self.protected);

@@ -32,7 +32,8 @@ pub struct PlacementArgs {
     pub pinned: Option<bool>,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum)]
+#[derive(Debug, Clone, Copy, ValueEnum, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Numa {
     /// Use one cell if the VM fits, otherwise as few as possible
     Preferred,

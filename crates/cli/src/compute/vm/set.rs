@@ -80,6 +80,10 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     put(&mut spec, "restart", args.restart.map(create::Restart::api_name));
     args.ha.put(&mut spec);
     args.hardware.put(&mut spec);
+    if args.hardware.profile.is_some() {
+        // The server then copies the profile's current options, even if its name is unchanged.
+        spec["tuning"] = Value::Null;
+    }
     let cloud_init = args.cloud_init.settings(Vec::new())?;
     let changes_cloud_init = cloud_init.is_some();
     put(&mut spec, "cloud_init", cloud_init);

@@ -77,6 +77,9 @@ pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
         }
         numbers::touch(&mut txn, state)?;
         set_active(&mut txn, newest)?;
+        if newest >= novacron_store::version::PROFILES {
+            crate::compute::profile::create_built_in(&mut txn, state, request.now)?;
+        }
         let text = format!("cluster version {newest} was activated");
         let (actor, level, kind) = (request.actor, Level::Info, "cluster.activated");
         events::note(&mut txn, request.now, EventDraft { actor, level, kind, object: None, text })?;

@@ -77,12 +77,15 @@ pub(crate) struct ResourceRequest {
     pub memory: Bytes,
     pub numa: NumaPolicy,
     pub pinned: bool,
+    /// Use huge pages if the node has enough.
+    pub huge_pages: bool,
 }
 
 impl ResourceRequest {
     pub fn of(spec: &VmSpec) -> Self {
         let VmSpec { cpus, memory, numa, pinned, .. } = *spec;
-        Self { cpus, memory, numa, pinned }
+        let huge_pages = spec.tuning.is_some_and(|tuning| tuning.huge_pages);
+        Self { cpus, memory, numa, pinned, huge_pages }
     }
 
     /// Splits the request into even parts of whole MiB, larger parts first.

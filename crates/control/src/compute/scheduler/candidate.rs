@@ -15,7 +15,7 @@ use super::place::Assignment;
 use super::rejection::Rejection;
 use super::request::PlacementRequest;
 use crate::compute::capacity::cells::{self, CellCapacity};
-use crate::compute::capacity::{self, Capacity, VmAllocation};
+use crate::compute::capacity::{self, Capacity, VmAllocation, huge_pages};
 use crate::storage::storage_placement;
 
 #[derive(Debug, Clone)]
@@ -111,6 +111,9 @@ impl CandidateNode {
     /// Tentatively reserves a VM's resources.
     pub fn reserve(&mut self, request: &PlacementRequest<'_>) {
         let size = self.size(request);
+        if self.grants_huge_pages(request) {
+            self.allocated.huge_pages.0 += size.memory.0;
+        }
         self.allocated.cpu.0 += size.cpu.0;
         self.allocated.memory.0 += size.memory.0;
         self.allocated.vms += 1;
@@ -141,8 +144,20 @@ impl CandidateNode {
     /// The allocation that the VM would get on this node.
     pub fn assignment(&self, request: &PlacementRequest<'_>) -> Option<Assignment> {
         let (size, cells) = (self.size(request), numa::shares(self, request).ok()?);
-        let share = VmAllocation { cpu: size.cpu, memory: size.memory, cells };
+        let huge_pages = self.grants_huge_pages(request);
+        let share = VmAllocation { cpu: size.cpu, memory: size.memory, cells, huge_pages };
         Some(Assignment { node: self.node.clone(), share })
+    }
+
+    /// Whether the VM would be backed by huge pages here.
+    fn grants_huge_pages(&self, request: &PlacementRequest<'_>) -> bool {
+        huge_pages::granted(&self.node, &self.without_own_huge_pages(request), &request.size)
+    }
+
+    fn without_own_huge_pages(&self, request: &PlacementRequest<'_>) -> Allocation {
+        let here = request.current.as_ref().is_some_and(|(name, _)| **name == self.name);
+        let placement = request.placement.filter(|_| here);
+        placement.map_or(self.allocated, |placement| huge_pages::without(self.allocated, placement))
     }
 
     /// The capacity allocated to other VMs.
@@ -164,7 +179,11 @@ impl CandidateNode {
 
     /// The capacity available to the VM.
     pub fn available(&self, request: &PlacementRequest<'_>) -> Capacity {
-        let others = self.allocated_to_others(request);
+        let mut others = self.allocated_to_others(request);
+        if !self.grants_huge_pages(request) {
+            let allocated = self.without_own_huge_pages(request);
+            others.memory.0 += huge_pages::unused(&self.node, &allocated).0;
+        }
         Capacity {
             cpu: MilliCpu(self.capacity.cpu.0.saturating_sub(others.cpu.0)),
             memory: Bytes(self.capacity.memory.0.saturating_sub(others.memory.0)),

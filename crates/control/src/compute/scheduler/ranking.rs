@@ -124,6 +124,7 @@ impl Ranking {
             features: self.features.clone(),
             groups: Vec::new(),
             current: None,
+            placement: None,
             current_cells: &[],
             cells: self.cells,
         };

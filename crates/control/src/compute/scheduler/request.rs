@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use novacron_model::compute::group::GroupPolicy;
-use novacron_model::compute::vm::CellShare;
+use novacron_model::compute::vm::{CellShare, Placement};
 use novacron_model::{Group, Name, Object, Vm};
 
 use super::constraints::PlacementConstraints;
@@ -22,6 +22,7 @@ pub(crate) struct PlacementRequest<'a> {
     pub groups: Vec<GroupConstraint<'a>>,
     /// The VM's current node and its allocation there.
     pub current: Option<(&'a Name, Capacity)>,
+    pub placement: Option<&'a Placement>,
     /// The VM's allocation in the NUMA cells of its current node.
     pub current_cells: &'a [CellShare],
     /// Some nodes have several NUMA cells.
@@ -71,6 +72,7 @@ impl<'a> PlacementRequest<'a> {
                 .collect(),
             constraints,
             current,
+            placement,
             current_cells: placement.map(|placement| &*placement.cells).unwrap_or_default(),
             cells: cache.has_cells(),
         }

@@ -22,6 +22,7 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
         return Err(Error::invalid("spec.run", "a new VM must be running or stopped"));
     }
     check::round_memory(&mut spec);
+    crate::compute::profile::assign_to_new(request.state, &mut spec)?;
     check::size(request.state, &spec)?;
     super::max_size::for_new_vm(request.state, &mut spec)?;
     // A guest created from an image always gets cloud-init data, at least its host name.

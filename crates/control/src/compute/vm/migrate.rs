@@ -303,6 +303,7 @@ fn start_migration(
     migration::clear(&mut txn, state, &vm_key);
     let task = task::begin(request, &mut txn, Action::Migrate, &new, placement.epoch + 1)?;
     let mode = limits.mode(state, &from, to);
+    let mode = mode_for_pages(vm, mode, placement.huge_pages || share.huge_pages)?;
     let migration = Migration {
         task,
         method: method(state, &from, to)?,
@@ -318,6 +319,7 @@ fn start_migration(
         cpu: share.cpu,
         memory: share.memory,
         cells: share.cells.clone(),
+        huge_pages: share.huge_pages,
         still: !live,
         disks,
         pool: body.pool.clone(),
@@ -332,6 +334,14 @@ fn start_migration(
         format!("migration of {} to node \"{}\" was requested", display_ref(&reference), to.name());
     request.record_event(&mut txn, "vm.migrate", &reference, text)?;
     Ok(Admitted::task(txn, task))
+}
+
+/// A post-copy needs the same page size on both nodes, and stalls the guest for every huge page.
+fn mode_for_pages(vm: &Object<Vm>, mode: MigrationMode, huge: bool) -> Result<MigrationMode> {
+    if huge && mode == MigrationMode::PostCopy {
+        return Err(refused(vm, "uses huge pages, which a post-copy cannot move").at("mode"));
+    }
+    Ok(if huge { MigrationMode::PreCopy } else { mode })
 }
 
 /// The part of the method that depends on the two nodes. The rest depends on their measurements.

@@ -13,14 +13,16 @@ use super::{
 use crate::admission::{
     Admitted, ProjectRef, Request, immutable_field, require_unchanged, require_unchanged_record,
 };
+use crate::compute::capacity::cells::ResourceRequest;
 use crate::compute::{capacity, scheduler};
 use crate::tenancy::quota;
 
 pub(super) fn update(
     request: &mut Request<'_>,
     old: &Object<Vm>,
-    new: Object<Vm>,
+    mut new: Object<Vm>,
 ) -> Result<Admitted> {
+    crate::compute::profile::assign_to_changed(request.state, &old.spec, &mut new.spec)?;
     update_spec(request, old, new, true)
 }
 
@@ -46,8 +48,7 @@ fn update_spec(
     if let Some(cloud_init) = &mut new.spec.cloud_init {
         check::cloud_init(request, cloud_init, old.spec.cloud_init.as_ref())?;
     }
-    let size = |spec: &VmSpec| (spec.cpus, spec.memory, spec.numa, spec.pinned);
-    if size(&old.spec) != size(&new.spec) {
+    if ResourceRequest::of(&old.spec) != ResourceRequest::of(&new.spec) {
         check::size(request.state, &new.spec)?;
         check_quota_shrink(request, old, &new.spec)?;
         resize(request, &mut txn, &project, old, &new)?;
@@ -126,6 +127,9 @@ fn resize(
         let hint = "a running VM can grow only within its NUMA cells; stop it first";
         if is_live(old) { error.hint(hint) } else { error }
     })?;
+    if !capacity::fits_page_size(request.state, &node, placement, &share) {
+        return Err(capacity::exhausted(&format!("memory/{name}")).at("spec.memory"));
+    }
     require_unchanged(txn, None, &node);
     let vm_key = key::object::<Vm>(Some(project.uid), old.name());
     require_unchanged_record(txn, request.state, &key::section(&vm_key, PLACEMENT));

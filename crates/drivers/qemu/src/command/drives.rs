@@ -41,10 +41,15 @@ impl Args {
             }
         } else {
             if !std::mem::replace(&mut self.has_scsi, true) {
-                self.json("-device", json!({"driver": "virtio-scsi-pci", "id": "scsi"}));
+                let mut scsi = json!({"driver": "virtio-scsi-pci", "id": "scsi"});
+                self.use_io_thread(index, &mut scsi);
+                self.json("-device", scsi);
             }
             device["driver"] = json!("scsi-hd");
             device["bus"] = json!("scsi.0");
+        }
+        if device["driver"] == "virtio-blk-pci" {
+            self.use_io_thread(index, &mut device);
         }
         self.json("-device", device);
     }

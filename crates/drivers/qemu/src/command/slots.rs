@@ -18,7 +18,7 @@ use novacron_network::Tap;
 use serde_json::{Value, json};
 
 use super::drives::BLK_DISKS;
-use super::{Args, backend};
+use super::{Args, backend, tuning};
 use crate::disk_io::DiskIo;
 
 pub(crate) const BRIDGE: &str = "hotplug";
@@ -71,9 +71,13 @@ impl Args {
         let mut scsi =
             json!({"driver": "virtio-scsi-pci", "id": "scsi", "num_queues": layout.boot_cpus});
         put_on_bridge(&mut scsi, SCSI_SLOT);
+        self.use_io_thread(BLK_DISKS, &mut scsi);
         self.json("-device", scsi);
-        let balloon =
-            json!({"driver": "virtio-balloon-pci", "id": "balloon", "free-page-reporting": true});
+        // Pages that the guest reports as free would return to the host's huge page pool.
+        let reporting = machine.tuning.is_none_or(|options| !options.huge_pages);
+        let balloon = json!({
+            "driver": "virtio-balloon-pci", "id": "balloon", "free-page-reporting": reporting,
+        });
         self.json("-device", balloon);
     }
 
@@ -115,7 +119,11 @@ impl Args {
 
     /// Empty arguments that describe devices as the command line of `machine` does.
     fn for_hotplug(machine: &Machine) -> Self {
-        Self { slots: machine.slots.clone(), ..Self::default() }
+        Self {
+            slots: machine.slots.clone(),
+            io_threads: tuning::io_threads(machine),
+            ..Self::default()
+        }
     }
 }
 
@@ -146,13 +154,13 @@ pub(crate) fn dimm_options(machine: &Machine, slot: usize, size: Bytes) -> Devic
     };
     options["size"] = json!(size.0);
     let device = json!({"driver": "pc-dimm", "id": id, "memdev": memory, "slot": slot});
-    DeviceOptions { backend: options, device }
+    DeviceOptions { backend: tuning::page_size(machine, options), device }
 }
 
 pub(crate) fn disk_options(machine: &Machine, drive: &Drive) -> Result<DeviceOptions> {
     let mut args = Args::for_hotplug(machine);
     let slot = args.disk_slot(0, drive)?;
-    args.backends.disks = vec![DiskIo::for_drive(drive); slot + 1];
+    args.backends.disks = vec![DiskIo::for_drive(drive, machine.tuning.as_ref()); slot + 1];
     args.drive(slot, drive)?;
     let mut device = args.last_json("-device");
     // A drive that was there at start may have the same place in the boot order.

@@ -16,6 +16,8 @@ fn machine() -> Machine {
         cpus: 2,
         cpu: None,
         platform: None,
+        tuning: None,
+        huge_pages: false,
         memory: Bytes::mib(512),
         cells: Vec::new(),
         affinity: None,
@@ -251,7 +253,12 @@ fn bridged_nic_gets_tap_and_mtu() {
         forwards: Vec::new(),
     };
     machine.nics = vec![nic(NicModel::Virtio), nic(NicModel::E1000e), nic(NicModel::Virtio)];
-    let tap = |mtu| Tap { fd: std::fs::File::open("/dev/null").unwrap().into(), mtu };
+    let tap = |mtu| Tap {
+        fd: std::fs::File::open("/dev/null").unwrap().into(),
+        mtu,
+        more_queues: Vec::new(),
+        vhost: Vec::new(),
+    };
     let taps = BTreeMap::from([(0, tap(9000)), (1, tap(9000)), (2, tap(1500))]);
     let args = args_with(&machine, &taps);
     let netdevs = json_of(&args, "-netdev");

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use novacron_driver::{Boot, Drive, Hypervisor, Machine, NicPort};
+use novacron_model::compute::profile::ProfileSpec;
 use novacron_model::compute::vm::platform::PVPANIC_PCI;
 use novacron_model::compute::vm::{DiskBus, Firmware, NicModel, Platform, Preset};
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
@@ -91,6 +92,8 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         cpus: 1,
         cpu: capabilities.cpu.clone(),
         platform: Platform::common(&capabilities.machine_types, pvpanic_pci, &[]),
+        tuning: Some(ProfileSpec::default()),
+        huge_pages: false,
         memory: Bytes::mib(32),
         cells: Vec::new(),
         affinity: None,

@@ -4,10 +4,12 @@ use std::os::fd::AsFd;
 
 use novacron_driver::Machine;
 use novacron_model::Result;
+use novacron_network::Tap;
 use serde_json::json;
 
 use crate::Shared;
 use crate::command::slots::{nic_id, nic_options};
+use crate::command::tuning::tap_backend;
 use crate::guest::Guest;
 
 impl Guest {
@@ -33,11 +35,9 @@ impl Guest {
 
     async fn add_nic(&self, host: &Shared, machine: &Machine, index: usize) -> Result<()> {
         let tap = host.tap(machine, index).await?;
-        let mut nic = nic_options(machine, index, tap.as_ref())?;
+        let nic = nic_options(machine, index, tap.as_ref())?;
         if let Some(tap) = tap {
-            let name = self.pass_socket("tap", tap.fd.as_fd()).await?;
-            nic.backend["fd"] = json!(name);
-            self.call_on_socket(&name, "netdev_add", nic.backend).await?;
+            self.add_tap(index, &tap).await?;
         } else {
             self.call("netdev_add", nic.backend).await?;
         }
@@ -46,6 +46,24 @@ impl Guest {
             return Err(error);
         }
         Ok(())
+    }
+
+    async fn add_tap(&self, index: usize, tap: &Tap) -> Result<()> {
+        let mut names = Vec::new();
+        let descriptors: Vec<_> = tap.queues().chain(&tap.vhost).collect();
+        for fd in descriptors {
+            names.push(self.pass_socket("tap", fd.as_fd()).await?);
+        }
+        let (queues, vhost) = names.split_at(names.len() - tap.vhost.len());
+        let added =
+            self.call("netdev_add", tap_backend(&format!("net{index}"), queues, vhost)).await;
+        if added.is_err() {
+            for name in &names {
+                // QEMU has already closed the descriptors that it had taken.
+                let _ = self.call("closefd", json!({"fdname": name})).await;
+            }
+        }
+        added.map(drop)
     }
 
     /// Removes a NIC and its backend, if they exist. Its tap and port forwards go with the backend.

@@ -60,6 +60,8 @@ impl Qemu {
             cpus: 1,
             cpu: None,
             platform: None,
+            tuning: None,
+            huge_pages: false,
             memory: Bytes::mib(64),
             cells: Vec::new(),
             affinity: None,

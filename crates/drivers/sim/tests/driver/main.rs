@@ -38,6 +38,8 @@ impl Fixture for Sim {
             cpus: 1,
             cpu: None,
             platform: None,
+            tuning: None,
+            huge_pages: false,
             memory: Bytes::mib(64),
             cells: Vec::new(),
             affinity: None,

@@ -11,6 +11,7 @@ use super::device::{Disk, Nic};
 use super::layout::{self, Layout};
 use super::platform::Platform;
 use super::{LiveChange, Runtime, VmSpec, VmState};
+use crate::compute::profile::ProfileSpec;
 use crate::name::Name;
 use crate::units::Bytes;
 
@@ -94,6 +95,10 @@ pub struct Hardware {
     /// The guest's machine type; absent if its driver has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<Platform>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub profile: Option<Name>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tuning: Option<ProfileSpec>,
     pub memory: Bytes,
     #[serde(default)]
     pub preset: Preset,
@@ -137,6 +142,8 @@ impl VmSpec {
             cpu_model: self.cpu_model,
             cpu: None,
             platform: None,
+            profile: self.profile.clone(),
+            tuning: self.tuning,
             memory: self.memory,
             preset: self.preset,
             firmware: self.firmware,
@@ -158,6 +165,7 @@ impl VmSpec {
         (self.firmware, self.tpm, self.cpu_model) =
             (running.firmware, running.tpm, running.cpu_model);
         (self.max_cpus, self.max_memory) = (running.max_cpus, running.max_memory);
+        (self.profile, self.tuning) = (running.profile.clone(), running.tuning);
         let (disks, cdroms) = (&self.disks, &self.cdroms);
         let drives = disks.iter().map(|disk| disk.name.as_str());
         let drives: Vec<_> = drives.chain(cdroms.iter().map(|cdrom| cdrom.name.as_str())).collect();
@@ -255,6 +263,9 @@ impl Hardware {
         if self.tpm != wanted.tpm {
             note("tpm", if wanted.tpm { "TPM added" } else { "TPM removed" }.to_owned());
         }
+        if (&self.profile, self.tuning) != (&wanted.profile, wanted.tuning) {
+            note("profile", profile_change(self.profile.as_ref(), wanted.profile.as_ref()));
+        }
         if self.boot != wanted.boot {
             note("boot", "boot order changed".to_owned());
         }
@@ -308,6 +319,11 @@ fn devices<T: PartialEq>(
         all.push(Difference { field, device: None, text: format!("order of the {noun}s") });
     }
     all
+}
+
+fn profile_change(from: Option<&Name>, to: Option<&Name>) -> String {
+    let [from, to] = [from, to].map(|name| name.map_or("none", Name::as_str));
+    if from == to { format!("profile {to} updated") } else { format!("profile {from} → {to}") }
 }
 
 /// `4 → 8 GiB`, or `512 MiB → 4 GiB`.

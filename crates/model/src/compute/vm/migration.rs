@@ -72,6 +72,9 @@ pub struct Migration {
     /// The reservation per NUMA cell of the target.
     #[serde(default)]
     pub cells: Vec<CellShare>,
+    /// The memory is reserved from the target's huge pages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub huge_pages: bool,
     /// Offline migration: no guest is running, so only disks are copied.
     #[serde(default)]
     pub still: bool,

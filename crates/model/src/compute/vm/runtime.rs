@@ -7,6 +7,7 @@ use super::device::Disk;
 use super::hardware::Hardware;
 use super::live::StartedChange;
 use super::{Placement, VmState};
+use crate::compute::profile::TuningState;
 use crate::error::Error;
 use crate::task::Action;
 use crate::units::Time;
@@ -62,6 +63,9 @@ pub struct Runtime {
     /// The hardware of the running guest, which may lag behind `spec`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hardware: Option<Hardware>,
+    /// The options of the running guest's profile, as applied when its process started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tuning: Vec<TuningState>,
     /// A disk that is being hot-plugged; the guest may already have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plugging: Option<Disk>,

@@ -11,10 +11,10 @@ use super::test_host::{exec_in_guest, launch_under_kvm, qemu_pid};
 use crate::support::daemon::{checkout, guest};
 
 const OLD: &str = "1.0.0-rc.1";
-const NEW: &str = "1.0.0";
+pub const NEW: &str = "1.0.0";
 
 /// Builds the packages of one version into `dist`.
-fn build_packages(dist: &Path, version: &str) {
+pub fn build_packages(dist: &Path, version: &str) {
     let binary = std::env::var_os("NOVACRON_RELEASE_BIN");
     let mut package = Command::new(checkout().join("setup/package"));
     package.env("BINARY", binary.unwrap_or_else(|| env!("CARGO_BIN_EXE_novacron").into()));
@@ -31,7 +31,7 @@ fn start_host() -> TestHost {
 
 /// dpkg refuses the package if a dependency is missing, and with `--refuse-downgrade` it skips one
 /// whose version does not sort after the installed one.
-fn install_command(version: &str) -> String {
+pub fn install_command(version: &str) -> String {
     format!("dpkg --refuse-downgrade --install novacron_{version}_amd64.deb 2>&1")
 }
 

@@ -32,6 +32,7 @@ fn on_source(step: MigrationStep) -> Fixture {
         cpu: novacron_model::MilliCpu(1000),
         memory: Bytes::mib(64),
         cells: Vec::new(),
+        huge_pages: false,
         still: false,
         disks: Vec::new(),
         pool: None,
