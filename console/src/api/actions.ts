@@ -189,6 +189,11 @@ export async function setLabels(
   await request('PATCH', objectPath(kind, project, name), { body: { meta: { labels } } })
 }
 
+/** Renames an object; a snapshot's `name` has no VM prefix. The watch stream updates the lists. */
+export async function rename(ref: ObjectRef, name: string): Promise<void> {
+  await request('POST', `${refPath(ref)}/rename`, { body: { name } })
+}
+
 export function previewDelete(ref: ObjectRef, signal?: AbortSignal): Promise<DeletePreview> {
   return request<DeletePreview>('DELETE', `${refPath(ref)}?dry_run=true`, { signal })
 }

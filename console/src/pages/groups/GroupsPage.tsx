@@ -7,6 +7,7 @@ import { useProject } from '../../app/project'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
+import { RowRename } from '../../components/RenameDialog'
 import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -22,7 +23,15 @@ const COLUMNS: Column<Group>[] = [
     cell: (group) => (group.status.reason ? <span className="text-warn" title={group.status.reason}>{group.status.reason}</span> : <Dash />),
   },
   ageColumn(),
-  { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (group) => <RowDelete target={refOf('group', group)} /> },
+  {
+    id: 'actions', title: '', width: '5rem', narrow: true, right: true,
+    cell: (group) => (
+      <span className="flex justify-end">
+        <RowRename target={refOf('group', group)} />
+        <RowDelete target={refOf('group', group)} />
+      </span>
+    ),
+  },
 ]
 
 export function GroupsPage() {

@@ -9,6 +9,7 @@ import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine, CopyText } from '../../components/Copy'
 import { bytes } from '../../components/format'
 import { Empty } from '../../components/Page'
+import { RowRename } from '../../components/RenameDialog'
 import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
@@ -91,10 +92,11 @@ function columns(users: (image: string) => Users): Column<Image>[] {
     },
     ageColumn(),
     {
-      id: 'actions', title: '', width: '5rem', narrow: true, right: true,
+      id: 'actions', title: '', width: '6.75rem', narrow: true, right: true,
       cell: (image) => (
         <span className="flex justify-end">
           <CreateVmButton image={image} />
+          <RowRename target={refOf('image', image)} />
           <RowDelete target={refOf('image', image)} />
         </span>
       ),

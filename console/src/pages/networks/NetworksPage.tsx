@@ -7,6 +7,7 @@ import { useProject } from '../../app/project'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
+import { RowRename } from '../../components/RenameDialog'
 import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
@@ -44,8 +45,13 @@ function columns(vms: Vm[]): Column<Network>[] {
     { id: 'nics', title: 'NICs', width: '5rem', right: true, narrow: true, sort: (network) => nicsOn(network, vms), cell: (network) => nicsOn(network, vms) },
     ageColumn(),
     {
-      id: 'actions', title: '', width: '3.5rem', narrow: true, right: true,
-      cell: (network) => network.meta.name !== DEFAULT_NAME && <RowDelete target={refOf('network', network)} />,
+      id: 'actions', title: '', width: '5rem', narrow: true, right: true,
+      cell: (network) => network.meta.name !== DEFAULT_NAME && (
+        <span className="flex justify-end">
+          <RowRename target={refOf('network', network)} />
+          <RowDelete target={refOf('network', network)} />
+        </span>
+      ),
     },
   ]
 }

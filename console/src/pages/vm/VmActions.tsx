@@ -10,7 +10,7 @@ import { ForcePowerDialog, type ForceAction } from '../vms/ForcePowerDialog'
 import { powerItems } from '../vms/powerItems'
 import { VmMenu } from '../vms/VmMenu'
 
-export function VmActions({ vm, onDeleted }: { vm: Vm; onDeleted: () => void }) {
+export function VmActions({ vm, onDeleted, onRenamed }: { vm: Vm; onDeleted: () => void; onRenamed: (name: string) => void }) {
   const params = { project: vm.meta.project ?? 'default', name: vm.meta.name }
   return (
     <>
@@ -21,7 +21,7 @@ export function VmActions({ vm, onDeleted }: { vm: Vm; onDeleted: () => void }) 
       <Link to="/p/$project/vms/$name/$tab" params={{ ...params, tab: 'screen' }} className="btn max-sm:hidden">
         <Monitor size={15} aria-hidden="true" /> Screen
       </Link>
-      <VmMenu vm={vm} className="btn btn-icon" rest onDeleted={onDeleted} />
+      <VmMenu vm={vm} className="btn btn-icon" rest onDeleted={onDeleted} onRenamed={onRenamed} />
     </>
   )
 }

@@ -42,7 +42,14 @@ export function VmPage() {
   return (
     <Page
       title={name} fill={FULL_HEIGHT_TABS.includes(tab)} extra={vm && <Head vm={vm} />}
-      actions={vm && <VmActions vm={vm} onDeleted={() => void navigate({ to: '/p/$project/vms', params: { project } })} />}
+      actions={
+        vm && (
+          <VmActions
+            vm={vm} onDeleted={() => void navigate({ to: '/p/$project/vms', params: { project } })}
+            onRenamed={(renamed) => void navigate({ to: '/p/$project/vms/$name/$tab', params: { project, name: renamed, tab }, replace: true })}
+          />
+        )
+      }
     >
       {missing && (
         <p>

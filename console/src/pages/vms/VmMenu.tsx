@@ -1,10 +1,11 @@
 // The action menu of one VM.
-import { Camera, Copy, Download, Ellipsis, MoveRight, Shield, ShieldOff, Tag, Trash2 } from 'lucide-react'
+import { Camera, Copy, Download, Ellipsis, MoveRight, Shield, ShieldOff, Tag, TextCursorInput, Trash2 } from 'lucide-react'
 import { useState } from 'react'
 import { refOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { DeleteDialog } from '../../components/DeleteDialog'
 import { Menu } from '../../components/Menu'
+import { RenameDialog } from '../../components/RenameDialog'
 import { verbsFor } from '../../components/state'
 import { ExportVm } from '../exports/ExportVm'
 import { TakeSnapshot } from '../vm/snapshots/TakeSnapshot'
@@ -21,10 +22,11 @@ interface Props {
   /** Omits the power actions, which have their own button. */
   rest?: boolean
   onDeleted?: () => void
+  onRenamed?: (name: string) => void
 }
 
-export function VmMenu({ vm, className, rest, onDeleted }: Props) {
-  const [over, setOverlay] = useState<'snapshot' | 'clone' | 'migrate' | 'label' | 'export' | 'delete' | ForceAction>()
+export function VmMenu({ vm, className, rest, onDeleted, onRenamed }: Props) {
+  const [over, setOverlay] = useState<'snapshot' | 'clone' | 'migrate' | 'label' | 'rename' | 'export' | 'delete' | ForceAction>()
   const close = () => setOverlay(undefined)
   const verbs = verbsFor(vm)
   const size = 14
@@ -37,6 +39,7 @@ export function VmMenu({ vm, className, rest, onDeleted }: Props) {
           { label: 'Take a snapshot …', icon: <Camera size={size} />, onSelect: () => setOverlay('snapshot') },
           { label: 'Clone …', icon: <Copy size={size} />, onSelect: () => setOverlay('clone') },
           { label: 'Migrate …', icon: <MoveRight size={size} />, onSelect: () => setOverlay('migrate') },
+          { label: 'Rename …', icon: <TextCursorInput size={size} />, onSelect: () => setOverlay('rename') },
           { label: 'Label …', icon: <Tag size={size} />, onSelect: () => setOverlay('label') },
           { label: vm.spec.protected ? 'Unprotect' : 'Protect', icon: vm.spec.protected ? <ShieldOff size={size} /> : <Shield size={size} />, onSelect: () => void protect(vm, !vm.spec.protected) },
           { label: 'Export …', icon: <Download size={size} />, onSelect: () => setOverlay('export') },
@@ -46,6 +49,9 @@ export function VmMenu({ vm, className, rest, onDeleted }: Props) {
       {over === 'snapshot' && <TakeSnapshot vms={[vm]} onClose={close} />}
       {over === 'clone' && <CloneVm vm={vm} onClose={close} />}
       {over === 'migrate' && <MigrateVm vm={vm} onClose={close} />}
+      {over === 'rename' && (
+        <RenameDialog target={refOf('vm', vm)} hint="Its snapshots and the volumes created with it are renamed too" onClose={close} onRenamed={onRenamed} />
+      )}
       {over === 'label' && <LabelDialog vms={[vm]} onClose={close} />}
       {over === 'export' && <ExportVm vm={vm} onClose={close} />}
       {(over === 'reset' || over === 'cut') && <ForcePowerDialog vm={vm} verb={over} onClose={close} />}

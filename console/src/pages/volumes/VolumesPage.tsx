@@ -12,6 +12,7 @@ import { CommandLine } from '../../components/Copy'
 import { bytes } from '../../components/format'
 import { notifyError } from '../../components/notices'
 import { Empty } from '../../components/Page'
+import { RowRename } from '../../components/RenameDialog'
 import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
@@ -50,7 +51,7 @@ const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
   },
   { id: 'node', title: 'Node', width: '6rem', choice: 'hidden', cell: (volume) => volume.status.location?.node ?? <Dash /> },
   ageColumn(),
-  { id: 'actions', title: '', width: '10rem', narrow: true, right: true, cell: (volume) => <Actions volume={volume} /> },
+  { id: 'actions', title: '', width: '11.75rem', narrow: true, right: true, cell: (volume) => <Actions volume={volume} /> },
 ]
 
 function AttachedTo({ volume }: { volume: Volume }) {
@@ -87,6 +88,7 @@ function Actions({ volume }: { volume: Volume }) {
       <CloneButton volume={volume} />
       <ChangeButton volume={volume} />
       <ExportVolumeButton volume={volume} />
+      <RowRename target={refOf('volume', volume)} />
       <RowDelete target={refOf('volume', volume)} />
       {attaching && <AttachDialog volume={volume} onClose={() => setAttaching(false)} />}
     </span>

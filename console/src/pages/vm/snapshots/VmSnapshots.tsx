@@ -8,6 +8,7 @@ import { Age, Labels } from '../../../components/cells'
 import { CommandLine } from '../../../components/Copy'
 import { bytes, count, dateTime } from '../../../components/format'
 import { Empty, Loaded } from '../../../components/Page'
+import { RowRename } from '../../../components/RenameDialog'
 import { RowDelete } from '../../../components/RowDelete'
 import { StateMark } from '../../../components/StateMark'
 import { shortName, consistencyText, snapshotsOf, takenAt } from './names'
@@ -101,6 +102,7 @@ function SnapshotRow({ vm, branch, current }: { vm: Vm; branch: Branch; current:
         <button type="button" className="btn btn-quiet h-7 px-2" aria-label={`Restore ${name}`} disabled={state !== 'ready'} onClick={() => setRestoring(true)}>
           <History size={14} aria-hidden="true" /> <span className="max-sm:hidden">Restore</span>
         </button>
+        <RowRename target={refOf('snapshot', snapshot)} />
         <RowDelete target={refOf('snapshot', snapshot)} />
       </span>
       {restoring && <RestoreDialog vm={vm} snapshot={snapshot} onClose={() => setRestoring(false)} />}
