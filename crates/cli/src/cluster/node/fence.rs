@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::NOUN;
 use crate::client::ApiRequest;
-use crate::failure::Result;
+use crate::failure::{CONFLICT, Failure, Result};
 use crate::prompt;
 use crate::session::Session;
 
@@ -21,6 +21,9 @@ pub struct FenceArgs {
 
 pub async fn fence(session: &Session, args: &FenceArgs) -> Result<()> {
     let name = &args.name;
+    if !args.yes {
+        check_not_responding(session, name).await?;
+    }
     let question = format!(
         "VMs of node \"{name}\" will restart elsewhere. If the node is still up, they will run \
          twice and corrupt their disks.\nIs the machine powered off?"
@@ -30,4 +33,15 @@ pub async fn fence(session: &Session, args: &FenceArgs) -> Result<()> {
     let node = session.client.call(ApiRequest::post(path, &json!({}))).await?.value;
     let sentence = format!("{} is fenced; its VMs can start elsewhere", NOUN.display_name(name));
     session.report(&sentence, &node)
+}
+
+/// Spares the user the question if the server would refuse anyway.
+async fn check_not_responding(session: &Session, name: &str) -> Result<()> {
+    let node = session.client.get(&NOUN.path(&session.project, name)).await?;
+    if !matches!(node["status"]["state"].as_str(), Some("ready" | "maintenance")) {
+        return Ok(());
+    }
+    let message = format!("{} is responding, so its machine is not off", NOUN.display_name(name));
+    Err(Failure::new(CONFLICT, message)
+        .hint(format!("to move VMs off a running node, use `novacron node drain {name}`")))
 }
