@@ -94,7 +94,7 @@ impl<K: Kind> Object<K> {
 /// Identity and history of an object.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Meta {
-    /// Unique in its scope; never changes.
+    /// Unique in its scope. Only the verb `rename` changes it.
     pub name: String,
     /// The project's name; absent for cluster-scoped kinds.
     #[serde(default, skip_serializing_if = "Option::is_none")]

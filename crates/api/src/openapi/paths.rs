@@ -165,7 +165,8 @@ fn delete(row: &Row) -> Operation {
             .query(
                 "dry_run",
                 &json!({ "type": "boolean" }),
-                "Change nothing; list the objects that would be deleted and kept.",
+                "Change nothing; list the objects that would be deleted and kept, and why \
+                 the deletion would be refused.",
             )
             .json_response(200, "With `dry_run`: the preview.", "DeletePreview")
             .response(204, "Deleted.", &[]);

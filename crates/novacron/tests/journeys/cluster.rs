@@ -6,6 +6,7 @@ pub mod fencing;
 pub mod membership;
 pub mod partitions;
 pub mod power_cuts;
+pub mod restarts;
 pub mod stolen_worker;
 pub mod three_machines;
 pub mod workers;

@@ -10,4 +10,5 @@ pub mod hardware;
 pub mod presets;
 pub mod profiles;
 pub mod qemu_crash;
+pub mod rename;
 pub mod yaml_limits;

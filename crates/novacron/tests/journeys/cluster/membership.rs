@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::support::daemon::Daemon;
 
 /// A loopback address with a currently unused port.
-fn free_address() -> String {
+pub fn free_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
 }
