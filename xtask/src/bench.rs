@@ -12,6 +12,7 @@ mod daemon;
 mod example;
 mod failover;
 mod heartbeats;
+mod hotplug;
 mod http;
 mod import;
 mod libvirt;
@@ -61,6 +62,9 @@ pub fn run(args: &Args) -> Result<()> {
     }
     if wanted("snapshot") {
         snapshot::measure(&mut report)?;
+    }
+    if wanted("hotplug") {
+        hotplug::measure(&mut report)?;
     }
     if wanted("commits") {
         commits::measure(&mut report)?;

@@ -173,14 +173,16 @@ test('a concurrent update is reported and the edits are reapplied on top of it',
 })
 
 test('a change that needs a restart is shown as pending and can be reverted', async () => {
-  await server.cli('start', 'web')
   const { cpus } = (await read()).spec
+  // More CPUs than the guest has slots for need a restart.
+  await server.cli('set', 'web', '--max-cpus', String(cpus))
+  await server.cli('start', 'web')
   await open('hardware')
   await page.getByRole('button', { name: 'Edit cpu and memory' }).click()
   await page.getByLabel('CPUs').fill(String(cpus + 1))
   await page.keyboard.press('Enter')
   const pending = page.getByRole('region', { name: 'Needs restart' })
-  await pending.getByText(`${cpus} → ${cpus + 1}`).waitFor()
+  await pending.getByText(`CPUs ${cpus} → ${cpus + 1}`).first().waitFor()
   await saveScreenshot(page, 'pending')
   await pending.getByRole('button', { name: 'Revert' }).click()
   await until('the change is reverted', async () => (await read()).spec.cpus === cpus)

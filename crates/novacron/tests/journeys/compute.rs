@@ -7,6 +7,7 @@ pub mod firmware;
 pub mod first_vm;
 pub mod first_week;
 pub mod hardware;
+pub mod hotplug;
 pub mod presets;
 pub mod profiles;
 pub mod qemu_crash;

@@ -1,4 +1,4 @@
-// CPUs and memory of a VM.
+// CPUs and memory of a VM, and the limits within which they change while it runs.
 import type { Vm } from '../../../api/types'
 import { TextField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'
@@ -10,24 +10,44 @@ import { validationError, Section, type FormProps } from './Section'
 interface SizeForm {
   cpus: string
   memory: string
+  /** Empty for a VM without hot-plug. */
+  maxCpus: string
+  maxMemory: string
 }
 
 export function Size({ vm }: { vm: Vm }) {
+  const { max_cpus, max_memory } = vm.spec
+  const hotplug = max_cpus && max_memory ? `up to ${max_cpus} CPUs and ${bytes(max_memory)}` : 'off: changes need a restart'
   return (
     <Section title="CPU and memory" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} />}>
-      <DetailList details={[['CPUs', vm.spec.cpus], ['Memory', bytes(vm.spec.memory)]]} />
+      <DetailList details={[['CPUs', vm.spec.cpus], ['Memory', bytes(vm.spec.memory)], ['Hot-plug', hotplug]]} />
     </Section>
   )
 }
 
-const initialForm = (vm: Vm): SizeForm => ({ cpus: String(vm.spec.cpus), memory: bytesFlag(vm.spec.memory) })
+const initialForm = ({ spec }: Vm): SizeForm => ({
+  cpus: String(spec.cpus),
+  memory: bytesFlag(spec.memory),
+  maxCpus: spec.max_cpus ? String(spec.max_cpus) : '',
+  maxMemory: spec.max_memory ? bytesFlag(spec.max_memory) : '',
+})
 
 function read(form: SizeForm) {
   const cpus = Number(form.cpus)
   if (!Number.isInteger(cpus) || cpus < 1) return validationError('spec.cpus', `“${form.cpus}” is not a number of CPUs`, 'write a whole number from 1 to 1024')
   const memory = readQuantity(form.memory, 'memory')
   if (typeof memory === 'string') return validationError('spec.memory', memory)
-  return { spec: { cpus, memory } }
+  const spec: { cpus: number; memory: number; max_cpus?: number; max_memory?: number } = { cpus, memory }
+  if (form.maxCpus.trim()) {
+    spec.max_cpus = Number(form.maxCpus)
+    if (!Number.isInteger(spec.max_cpus) || spec.max_cpus < 1) return validationError('spec.max_cpus', `“${form.maxCpus}” is not a number of CPUs`)
+  }
+  if (form.maxMemory.trim()) {
+    const maxMemory = readQuantity(form.maxMemory, 'memory')
+    if (typeof maxMemory === 'string') return validationError('spec.max_memory', maxMemory)
+    spec.max_memory = maxMemory
+  }
+  return { spec }
 }
 
 function Fields({ form, set, problem }: FormProps<SizeForm>) {
@@ -35,6 +55,14 @@ function Fields({ form, set, problem }: FormProps<SizeForm>) {
     <div className="grid gap-3 sm:grid-cols-2">
       <TextField label="CPUs" inputMode="numeric" value={form.cpus} error={errorAt(problem, 'spec.cpus')} onChange={(event) => set({ cpus: event.target.value })} />
       <TextField label="Memory" value={form.memory} error={errorAt(problem, 'spec.memory')} hint="Such as 512MiB or 4GiB" onChange={(event) => set({ memory: event.target.value })} />
+      <TextField
+        label="Hot-plug core limit" inputMode="numeric" value={form.maxCpus} error={errorAt(problem, 'spec.max_cpus')}
+        hint="A new limit applies after a restart" onChange={(event) => set({ maxCpus: event.target.value })}
+      />
+      <TextField
+        label="Hot-plug RAM limit" value={form.maxMemory} error={errorAt(problem, 'spec.max_memory')}
+        hint="A running guest changes in steps of 128 MiB" onChange={(event) => set({ maxMemory: event.target.value })}
+      />
     </div>
   )
 }
