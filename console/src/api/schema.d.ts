@@ -978,6 +978,48 @@ export interface paths {
         patch: operations["patch_pool"];
         trace?: never;
     };
+    "/v1/profiles": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists profiles. */
+        get: operations["list_profiles"];
+        put?: never;
+        /** Creates a profile. */
+        post: operations["create_profile"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/profiles/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one profile. */
+        get: operations["get_profile"];
+        put?: never;
+        post?: never;
+        /** Deletes a profile. */
+        delete: operations["delete_profile"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a profile.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_profile"];
+        trace?: never;
+    };
     "/v1/projects": {
         parameters: {
             query?: never;
@@ -1105,6 +1147,26 @@ export interface paths {
          * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_group"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/groups/{name}/rename": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Changes the name, and every reference to it. The UID stays the same. */
+        post: operations["rename_group"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/projects/{project}/history/audit": {
@@ -1252,6 +1314,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/images/{name}/rename": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Changes the name, and every reference to it. The UID stays the same. */
+        post: operations["rename_image"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/networks": {
         parameters: {
             query?: never;
@@ -1297,6 +1379,26 @@ export interface paths {
         patch: operations["patch_network"];
         trace?: never;
     };
+    "/v1/projects/{project}/networks/{name}/rename": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Changes the name, and every reference to it. The UID stays the same. */
+        post: operations["rename_network"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/snapshots": {
         parameters: {
             query?: never;
@@ -1340,6 +1442,26 @@ export interface paths {
          * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_snapshot"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/snapshots/{name}/rename": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Changes the name, and every reference to it. The UID stays the same. */
+        post: operations["rename_snapshot"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/projects/{project}/tasks": {
@@ -1548,6 +1670,27 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/vms/{name}/directory": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows the type of a path in the guest. */
+        get: operations["read_directory"];
+        /** Creates a directory in the guest, unless it exists. */
+        put: operations["make_directory"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/vms/{name}/exec": {
         parameters: {
             query?: never;
@@ -1558,7 +1701,11 @@ export interface paths {
             };
             cookie?: never;
         };
-        get?: never;
+        /**
+         * Runs a program in a Linux guest, with streamed input and output.
+         * @description A WebSocket. Text frames are JSON objects with a `type`. The client sends `start` (`argv`, `env`, and `timeout` and `idle_timeout` in seconds), then binary frames of input, `eof` and `signal` (`number`). The server sends `started`, binary frames of output whose first byte is 1 for stdout or 2 for stderr, `ack` (`frames`) for input that was taken, and finally `exit` (`code`) or `error` (`error`). Keep at most 16 input frames unacknowledged. A disconnect sends SIGHUP to the program.
+         */
+        get: operations["open_exec"];
         put?: never;
         /** Runs a program in the guest, through its guest agent. */
         post: operations["exec_vm"];
@@ -1736,6 +1883,26 @@ export interface paths {
         put?: never;
         /** Pauses the guest's CPUs. */
         post: operations["pause_vm"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/vms/{name}/rename": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Changes the name, and every reference to it. The UID stays the same. */
+        post: operations["rename_vm"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2010,6 +2177,26 @@ export interface paths {
         get: operations["export_volume"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/volumes/{name}/rename": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Changes the name, and every reference to it. The UID stays the same. */
+        post: operations["rename_volume"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2495,6 +2682,8 @@ export interface components {
         Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance";
         Allocation: {
             cpu: components["schemas"]["MilliCpu"];
+            /** @description The part of `memory` that is backed by huge pages. */
+            huge_pages?: components["schemas"]["Bytes"];
             memory: components["schemas"]["Bytes"];
             /** Format: int64 */
             vms: number;
@@ -2738,6 +2927,7 @@ export interface components {
          *     fields.
          */
         CloudInit: {
+            guest_agent?: components["schemas"]["GuestAgentSetup"] | null;
             /** @description Defaults to the VM's name. */
             hostname?: string | null;
             /** @description Additional lines of `meta-data` (YAML). */
@@ -2758,6 +2948,7 @@ export interface components {
          *     fields.
          */
         CloudInitPatch: {
+            guest_agent?: components["schemas"]["GuestAgentSetup"] | null;
             hostname?: (string | null) | null;
             meta_data?: (string | null) | null;
             network_config?: (string | null) | null;
@@ -2850,6 +3041,7 @@ export interface components {
         Cpu: {
             /** @description Features beyond the level, by their QEMU names, sorted. */
             features?: string[];
+            kvm?: components["schemas"]["KvmCpu"] | null;
             /**
              * Format: int32
              * @description The x86-64 microarchitecture level, 1 to 4, as defined by the ABI.
@@ -2874,6 +3066,7 @@ export interface components {
         /** @description The objects that a deletion removes and those that it keeps. */
         DeletePreview: {
             goes: components["schemas"]["ObjectRef"][];
+            refusal?: components["schemas"]["Error"] | null;
             stays: components["schemas"]["ObjectRef"][];
         };
         /** @description Body of `detach`. */
@@ -2899,6 +3092,12 @@ export interface components {
         DiskBus: "virtio" | "sata";
         /** @enum {string} */
         DiskFormat: "qcow2" | "raw";
+        /** @description The address of a disk. */
+        DiskSlot: {
+            disk: string;
+            /** @description Slot 0 is not hot-pluggable. Virtio disks from slot 12 on are on the SCSI controller. */
+            slot: number;
+        };
         DraftMeta: {
             annotations?: {
                 [key: string]: string;
@@ -3206,6 +3405,30 @@ export interface components {
             os?: string;
             version: string;
         };
+        /**
+         * @description How the first boot sets up qemu-guest-agent.
+         * @enum {string}
+         */
+        GuestAgentSetup: "skip" | "install" | "unrestricted";
+        /** @description An entry of a guest's directory. */
+        GuestEntry: {
+            kind: components["schemas"]["GuestFileKind"];
+            name: string;
+        };
+        /**
+         * @description The type of a guest's file, after following symbolic links.
+         * @enum {string}
+         */
+        GuestFileKind: "file" | "directory" | "other" | "missing";
+        /** @description A path in a guest. The guest chooses every value, so clients must not trust the names. */
+        GuestListing: {
+            entries?: components["schemas"]["GuestEntry"][];
+            kind: components["schemas"]["GuestFileKind"];
+            /** @description A directory's permission bits in octal. */
+            mode?: string | null;
+            /** @description A directory's path without symbolic links. */
+            real_path?: string | null;
+        };
         /** @enum {string} */
         GuestStream: "serial" | "screen";
         /**
@@ -3226,10 +3449,35 @@ export interface components {
             cpus: number;
             disks?: components["schemas"]["Disk"][];
             firmware?: components["schemas"]["Firmware"];
+            layout?: components["schemas"]["HardwareLayout"] | null;
+            /** Format: int32 */
+            max_cpus?: number | null;
+            max_memory?: components["schemas"]["Bytes"] | null;
             memory: components["schemas"]["Bytes"];
             nics?: components["schemas"]["Nic"][];
+            platform?: components["schemas"]["Platform"] | null;
             preset?: components["schemas"]["Preset"];
+            profile?: components["schemas"]["Name"] | null;
             tpm?: boolean;
+            tuning?: components["schemas"]["ProfileSpec"] | null;
+        };
+        /** @description Where the hot-pluggable devices of a running guest are. */
+        HardwareLayout: {
+            /**
+             * Format: int32
+             * @description The CPU count at boot, which fixes the number of queues of each device.
+             */
+            boot_cpus: number;
+            /** @description The memory size at boot. It cannot be unplugged. */
+            boot_memory: components["schemas"]["Bytes"];
+            /** @description `CPUs`, `RAM` or `NICs` while a change to them was started and is not known to be complete. */
+            changing?: string[];
+            /** @description The sizes of the hot-plugged memory modules, by slot. */
+            dimms?: components["schemas"]["Bytes"][];
+            /** @description The slot of each disk, including one that is being attached. */
+            disks?: components["schemas"]["DiskSlot"][];
+            /** @description The guest has several NUMA nodes, so its CPUs and memory cannot change. */
+            fixed_size?: boolean;
         };
         /**
          * @description SHA-256 over an entry and all earlier entries, in hex.
@@ -3276,8 +3524,13 @@ export interface components {
             cpu?: components["schemas"]["Cpu"] | null;
             /** @description `qemu` or `sim`. */
             driver: string;
-            /** @description Features unavailable because host software is missing: `uefi`, `uefi_secure`, `tpm`. */
+            /**
+             * @description Features unavailable because host software is missing: `uefi`, `uefi_secure`, `tpm`,
+             *     `pvpanic_pci`, `zstd`, `post_copy_preempt`.
+             */
             lacks?: string[];
+            /** @description The versioned machine types that guests can have, newest first. */
+            machine_types?: string[];
             /**
              * @description Optional capabilities: `control`, `serial`, `screen`, `guest_agent`, `snapshots`, `bridges`,
              *     `affinity`.
@@ -3507,6 +3760,20 @@ export interface components {
              */
             stale: number;
         };
+        /**
+         * @description The identity of a real CPU, and the features that only KVM provides. Kernels select mitigations
+         *     by family and model, and libraries select optimized code.
+         */
+        KvmCpu: {
+            /** Format: int32 */
+            family: number;
+            /** @description Paravirtual features by their QEMU names, sorted. */
+            features?: string[];
+            /** Format: int32 */
+            model: number;
+            /** Format: int32 */
+            stepping: number;
+        };
         LastSignIn: {
             address?: string | null;
             at: components["schemas"]["Time"];
@@ -3679,7 +3946,7 @@ export interface components {
             labels?: {
                 [key: string]: string;
             };
-            /** @description Unique in its scope; never changes. */
+            /** @description Unique in its scope. Only the verb `rename` changes it. */
             name: string;
             /** @description Who created it. */
             owner?: string;
@@ -3758,6 +4025,8 @@ export interface components {
             failure?: components["schemas"]["Error"] | null;
             forecast?: components["schemas"]["Passage"] | null;
             from: components["schemas"]["Name"];
+            /** @description The memory is reserved from the target's huge pages. */
+            huge_pages?: boolean;
             /**
              * Format: int64
              * @description Maximum downtime in milliseconds.
@@ -4004,6 +4273,8 @@ export interface components {
             cpus: number;
             /** @description Host name of the machine. */
             hostname: string;
+            /** @description The part of `memory` that the kernel has set aside as 2 MiB pages. */
+            huge_pages?: components["schemas"]["Bytes"];
             hypervisors: components["schemas"]["HypervisorReport"][];
             memory: components["schemas"]["Bytes"];
             /** @description Human-readable warnings about this node, such as missing KVM, or no cgroups without root. */
@@ -4214,6 +4485,8 @@ export interface components {
              * @description Incremented whenever `node` changes. A holder of an older epoch may no longer act on the VM.
              */
             epoch?: number;
+            /** @description The memory is reserved from the node's huge pages. */
+            huge_pages?: boolean;
             memory?: components["schemas"]["Bytes"];
             node?: components["schemas"]["Name"] | null;
             /** @description Why the VM has no node, or that its node is lost. */
@@ -4221,6 +4494,13 @@ export interface components {
         };
         /** @enum {string} */
         PlacementPolicy: "spread" | "binpack";
+        /** @description The machine type and the build-dependent devices of a running guest. */
+        Platform: {
+            /** @description The versioned machine type, such as `pc-q35-7.2`. */
+            machine_type: string;
+            /** @description The guest reports kernel panics through a PCI device; otherwise through an ISA device. */
+            pvpanic_pci: boolean;
+        };
         Pool: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["PoolSpec"];
@@ -4232,6 +4512,13 @@ export interface components {
         };
         /** @enum {string} */
         PoolKind: "dir";
+        /** @description The mounted file system that holds a pool's directory. */
+        PoolMount: {
+            /** @description Its type, such as `ext4` or `nfs4`. */
+            filesystem: string;
+            /** @description Why VMs with disks on this mount cannot fail over, and how to fix that. */
+            ha_problem?: string | null;
+        };
         /** @description The pool on one node. */
         PoolNode: {
             node: components["schemas"]["Name"];
@@ -4290,6 +4577,7 @@ export interface components {
         PoolUsage: {
             error?: string | null;
             free: components["schemas"]["Bytes"];
+            mount?: components["schemas"]["PoolMount"] | null;
             /** @description The directory in use. In the total over several nodes, empty unless all use the same path. */
             path: string;
             /** @description Size of the file system that holds the pool. */
@@ -4332,6 +4620,122 @@ export interface components {
             title: string;
             /** @description Always `about:blank`: `code` tells kinds of problems apart. */
             type: string;
+        };
+        Profile: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["ProfileSpec"];
+            status: components["schemas"]["ProfileStatus"];
+        };
+        ProfileDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["ProfileSpec"];
+        };
+        ProfilePage: {
+            items: components["schemas"]["Profile"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        ProfilePatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["ProfileSpecPatch"];
+        };
+        /**
+         * @description Tuning options. Omitted ones are those of `balanced`. A guest starts without the options that
+         *     its node lacks, except `pinned` and `numa`, which constrain its placement.
+         */
+        ProfileSpec: {
+            /**
+             * Format: int32
+             * @description The most CPU time that the guest may use, in percent of one host CPU; 0 for no limit.
+             * @default 0
+             */
+            cpu_limit: number;
+            /**
+             * Format: int32
+             * @description The guest's share of contended host CPUs, relative to other guests.
+             * @default 100
+             */
+            cpu_weight: number;
+            /**
+             * @description Bypass the host's page cache. Disks in shared pools always do.
+             * @default true
+             */
+            direct_io: boolean;
+            /**
+             * @description Back the guest's memory with 2 MiB pages if its node has enough of them free.
+             * @default false
+             */
+            huge_pages: boolean;
+            /**
+             * Format: int32
+             * @description Threads that serve the virtio disks; with 0, the hypervisor's main thread does.
+             * @default 1
+             */
+            io_threads: number;
+            /**
+             * @description Submit disk I/O through `io_uring` instead of a thread pool.
+             * @default true
+             */
+            io_uring: boolean;
+            /**
+             * @description Let the host merge identical pages of this guest and others (KSM).
+             * @default false
+             */
+            ksm: boolean;
+            /**
+             * Format: int32
+             * @description Queues of each virtio NIC on a bridge; at most one per CPU that the guest boots with.
+             * @default 4
+             */
+            net_queues: number;
+            /**
+             * @description The value for the VM's `numa`.
+             * @default preferred
+             */
+            numa: components["schemas"]["NumaPolicy"];
+            /**
+             * @description The value for the VM's `pinned`.
+             * @default false
+             */
+            pinned: boolean;
+            /**
+             * @description Process the packets of virtio NICs on bridges in the host's kernel.
+             * @default true
+             */
+            vhost_net: boolean;
+        };
+        /**
+         * @description Tuning options. Omitted ones are those of `balanced`. A guest starts without the options that
+         *     its node lacks, except `pinned` and `numa`, which constrain its placement.
+         */
+        ProfileSpecPatch: {
+            cpu_limit?: number | null;
+            cpu_weight?: number | null;
+            direct_io?: boolean | null;
+            huge_pages?: boolean | null;
+            io_threads?: number | null;
+            io_uring?: boolean | null;
+            ksm?: boolean | null;
+            net_queues?: number | null;
+            numa?: components["schemas"]["NumaPolicy"] | null;
+            pinned?: boolean | null;
+            vhost_net?: boolean | null;
+        };
+        /** @description Derived when read. */
+        ProfileStatus: {
+            /** @description The profile cannot be changed or deleted. */
+            built_in?: boolean;
         };
         Project: {
             meta: components["schemas"]["Meta"];
@@ -4585,7 +4989,7 @@ export interface components {
         };
         /** @description Why a hardware change could not be applied to the running guest. */
         RefusedChange: {
-            /** @description Name of the drive, or `nic0` and so on. */
+            /** @description Name of the drive, `nic0` and so on, `CPUs`, `RAM` or `NICs`. */
             device: string;
             error: components["schemas"]["Error"];
             /**
@@ -4605,6 +5009,11 @@ export interface components {
             /** @description Why no node fits. */
             reason?: string | null;
             vm: components["schemas"]["ObjectRef"];
+        };
+        /** @description Body of `rename`. */
+        RenameRequest: {
+            /** @description The new name; for a snapshot, without the VM prefix. */
+            name: components["schemas"]["Name"];
         };
         /** @description Body of `reset-password`. */
         ResetPassword: {
@@ -4718,6 +5127,8 @@ export interface components {
             since: components["schemas"]["Time"];
             started?: components["schemas"]["Time"] | null;
             state: components["schemas"]["VmState"];
+            /** @description The options of the running guest's profile, as applied when its process started. */
+            tuning?: components["schemas"]["TuningState"][];
         };
         /** @description Status of a VM's snapshot schedule; absent without a schedule. */
         ScheduleStatus: {
@@ -5088,6 +5499,15 @@ export interface components {
             user?: components["schemas"]["UserRefPatch"] | null;
         };
         TokenStatus: Record<string, never>;
+        /** @description Whether one tuning option applies to a running guest. */
+        TuningState: {
+            /** @description Why the option is not in effect; absent if it is. */
+            reason?: string | null;
+            /** @description The field of the profile, such as `io_uring`. */
+            setting: string;
+            /** @description The option with its value: `4 I/O threads`. */
+            text: string;
+        };
         UnnamedDraftMeta: {
             annotations?: {
                 [key: string]: string;
@@ -5263,6 +5683,13 @@ export interface components {
             /** @description High availability: what happens when the VM's node is lost. */
             ha?: components["schemas"]["Ha"];
             image?: components["schemas"]["ImageName"] | null;
+            /**
+             * Format: int32
+             * @description The most CPUs that a running guest can get. New VMs default to four times `cpus`, and at
+             *     least 8. A VM without it changes its CPUs, memory and NICs only when it restarts.
+             */
+            max_cpus?: number | null;
+            max_memory?: components["schemas"]["Bytes"] | null;
             memory?: components["schemas"]["Bytes"];
             /** @description Absent on creation means one NIC on the default network. */
             nics?: components["schemas"]["Nic"][] | null;
@@ -5274,6 +5701,7 @@ export interface components {
             pinned?: boolean;
             /** @description The guest OS preset, which selects default devices. */
             preset?: components["schemas"]["Preset"];
+            profile?: components["schemas"]["Name"] | null;
             /** @description Protects the VM from deletion. */
             protected?: boolean;
             restart?: components["schemas"]["RestartPolicy"];
@@ -5286,6 +5714,7 @@ export interface components {
             snapshots?: components["schemas"]["SnapshotSchedule"] | null;
             /** @description Adds a TPM 2.0, emulated by swtpm. */
             tpm?: boolean;
+            tuning?: components["schemas"]["ProfileSpec"] | null;
         };
         VmSpecPatch: {
             boot?: string[] | null;
@@ -5298,6 +5727,8 @@ export interface components {
             groups?: components["schemas"]["Name"][] | null;
             ha?: components["schemas"]["Ha"] | null;
             image?: components["schemas"]["ImageName"] | null;
+            max_cpus?: (number | null) | null;
+            max_memory?: components["schemas"]["Bytes"] | null;
             memory?: components["schemas"]["Bytes"] | null;
             nics?: (components["schemas"]["Nic"][] | null) | null;
             notes?: string | null;
@@ -5305,12 +5736,14 @@ export interface components {
             on?: components["schemas"]["OnPatch"] | null;
             pinned?: boolean | null;
             preset?: components["schemas"]["Preset"] | null;
+            profile?: components["schemas"]["Name"] | null;
             protected?: boolean | null;
             restart?: components["schemas"]["RestartPolicy"] | null;
             restart_order?: number | null;
             run?: components["schemas"]["Run"] | null;
             snapshots?: components["schemas"]["SnapshotSchedulePatch"] | null;
             tpm?: boolean | null;
+            tuning?: components["schemas"]["ProfileSpecPatch"] | null;
         };
         /** @enum {string} */
         VmState: "pending" | "creating" | "starting" | "running" | "paused" | "stopping" | "stopped" | "failed" | "deleting";
@@ -6060,7 +6493,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -6672,7 +7105,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -6807,7 +7240,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -7599,7 +8032,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -7824,7 +8257,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -7904,6 +8337,231 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Pool"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_profiles: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ProfilePage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_profile: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ProfileDraft"];
+            };
+        };
+        responses: {
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Profile"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_profile: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Profile"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_profile: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_profile: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ProfilePatch"];
+                "application/merge-patch+json": components["schemas"]["ProfilePatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Profile"];
                 };
             };
             400: components["responses"]["Malformed"];
@@ -8049,7 +8707,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -8354,7 +9012,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -8448,6 +9106,45 @@ export interface operations {
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    rename_group: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RenameRequest"];
+            };
+        };
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Group"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
         };
@@ -8782,7 +9479,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -8969,6 +9666,45 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    rename_image: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RenameRequest"];
+            };
+        };
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Image"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     list_networks: {
         parameters: {
             query?: {
@@ -9103,7 +9839,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -9197,6 +9933,45 @@ export interface operations {
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    rename_network: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RenameRequest"];
+            };
+        };
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Network"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
         };
@@ -9335,7 +10110,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -9433,6 +10208,45 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    rename_snapshot: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RenameRequest"];
+            };
+        };
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Snapshot"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     list_tasks: {
         parameters: {
             query?: {
@@ -9521,7 +10335,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -9812,7 +10626,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -10025,6 +10839,113 @@ export interface operations {
             501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
+        };
+    };
+    read_directory: {
+        parameters: {
+            query: {
+                /** @description Absolute path in the guest, such as `/etc/hosts` or `C:\hosts`. */
+                path: string;
+                /** @description Also list a directory's entries. */
+                entries?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The path's type. Do not trust the entries' names. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["GuestListing"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
+        };
+    };
+    make_directory: {
+        parameters: {
+            query: {
+                /** @description Absolute path in the guest, such as `/etc/hosts` or `C:\hosts`. */
+                path: string;
+            };
+            header?: {
+                /** @description Permission bits in octal. Default: `755`. */
+                "NovaCron-File-Mode"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The directory exists. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
+        };
+    };
+    open_exec: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The WebSocket is open. */
+            101: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            426: components["responses"]["UpgradeRequired"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
         };
     };
     exec_vm: {
@@ -10389,6 +11310,45 @@ export interface operations {
             403: components["responses"]["Denied"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    rename_vm: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RenameRequest"];
+            };
+        };
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Vm"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];
@@ -10890,7 +11850,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -11025,6 +11985,45 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    rename_volume: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RenameRequest"];
+            };
+        };
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Volume"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     list_providers: {
         parameters: {
             query?: {
@@ -11154,7 +12153,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -11379,7 +12378,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -11604,7 +12603,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -12171,7 +13170,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {
@@ -12434,7 +13433,7 @@ export interface operations {
                 force?: boolean;
                 /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; list the objects that would be deleted and kept. */
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
                 dry_run?: boolean;
             };
             header?: {

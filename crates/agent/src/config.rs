@@ -7,10 +7,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_driver::Hypervisor;
 use novacron_host::metrics::Load;
+use novacron_model::cluster::keyring;
 use novacron_model::cluster::node::Cell;
 use novacron_model::compute::vm::CloudInit;
-use novacron_model::{Bytes, Keyring, Name, Result, Secret, Time};
-use novacron_store::Key;
+use novacron_model::{Bytes, Error, Keyring, Member, Name, Result, Secret, Time};
+use novacron_store::{Key, Snapshot, object, version};
 use uuid::Uuid;
 
 use crate::cluster::lease::LeaseConfig;
@@ -70,17 +71,31 @@ pub trait PeerClient: Send + Sync + 'static {
     }
 }
 
-/// Decrypts secrets that are sealed in the store.
+/// Encrypts and decrypts secrets that are sealed in the store.
 #[async_trait]
 pub trait Secrets: Send + Sync + 'static {
     /// The plain text of a secret that VM `vm` needs.
     async fn open(&self, vm: &Key, secret: &Secret) -> Result<String>;
+
+    /// Encrypts the firmware state of VM `vm`; `None` while the cluster version is too old.
+    async fn seal(&self, state: &Snapshot, vm: &Key, plain: String) -> Result<Option<Secret>>;
 }
 
 #[async_trait]
 impl Secrets for Keyring {
     async fn open(&self, _vm: &Key, secret: &Secret) -> Result<String> {
         Self::open(self, secret)
+    }
+
+    async fn seal(&self, state: &Snapshot, _vm: &Key, plain: String) -> Result<Option<Secret>> {
+        if version::active(state.state()) < version::FIRMWARE_STATE
+            && !object::list::<Member>(state, None).is_empty()
+        {
+            return Ok(None);
+        }
+        let current = state.read::<serde_json::Value>(keyring::CURRENT)?.unwrap_or_default();
+        let missing = || Error::unavailable("this node does not have the current data key");
+        self.find(current["id"].as_str()).ok_or_else(missing)?.seal_deterministic(plain).map(Some)
     }
 }
 

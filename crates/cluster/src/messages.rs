@@ -86,6 +86,8 @@ pub const FOLLOW: &str = "/worker/follow";
 pub const COMMIT: &str = "/worker/commit";
 /// Decrypts a secret that one of the worker's VMs needs.
 pub const SECRET: &str = "/worker/secret";
+/// Encrypts the firmware state of one of the worker's VMs.
+pub const SEAL: &str = "/worker/seal";
 /// Renews the worker's certificate.
 pub const CERTIFICATE: &str = "/worker/certificate";
 /// Returns the cluster's keys to a worker that is being promoted to a replica.

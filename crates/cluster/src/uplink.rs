@@ -31,7 +31,8 @@ use tracing::{debug, info};
 
 use crate::leases;
 use crate::messages::{
-    COMMIT, CommitRequest, Contact, DecryptRequest, FOLLOW, FollowRequest, SECRET, WorkerRequest,
+    COMMIT, CommitRequest, Contact, DecryptRequest, FOLLOW, FollowRequest, SEAL, SECRET,
+    WorkerRequest,
 };
 
 /// Delay before trying the next replica.
@@ -313,6 +314,19 @@ impl LeaseClient for Uplink {
 impl Secrets for Uplink {
     async fn open(&self, vm: &Key, secret: &Secret) -> Result<String> {
         self.call(SECRET, &DecryptRequest { vm: vm.clone(), secret: secret.clone() }).await
+    }
+
+    async fn seal(
+        &self,
+        _state: &novacron_store::Snapshot,
+        vm: &Key,
+        plain: String,
+    ) -> Result<Option<Secret>> {
+        match self.call(SEAL, &(vm, plain)).await {
+            // The replica has not been upgraded yet.
+            Err(error) if error.code == Code::Unsupported => Ok(None),
+            sealed => sealed,
+        }
     }
 }
 

@@ -11,8 +11,10 @@ use futures::{Stream, StreamExt};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
+use novacron_agent::Secrets;
 use novacron_api::Cluster;
 use novacron_control::cluster::member::was_assigned;
+use novacron_model::compute::vm::firmware_state;
 use novacron_model::compute::vm::migration::LEFT;
 use novacron_model::key::NODE_INDEX;
 use novacron_model::{Code, Error, Member as MemberKind, Name, Object, Result, Secret, Vm};
@@ -27,7 +29,7 @@ use tokio::sync::watch;
 
 use crate::messages::{
     CERTIFICATE, CLUSTER, COMMIT, CommitRequest, Contact, Credentials, DecryptRequest, FOLLOW,
-    FollowRequest, KEYS, Keys, SECRET, WorkerRequest, decode_base64, encode_base64,
+    FollowRequest, KEYS, Keys, SEAL, SECRET, WorkerRequest, decode_base64, encode_base64,
 };
 use crate::{Member, ReplicaClusterApi, keys, register_node};
 
@@ -58,6 +60,7 @@ pub async fn handle_request(
                 json_response(&view_server(member)?.commit(node.as_str(), since, txn).await)
             }
             SECRET => json_response(&decrypt_secret(member, number, &body)?),
+            SEAL => json_response(&seal_firmware(member, number, &body).await?),
             CERTIFICATE => {
                 let (_, key): (_, String) = parse_request(member, number, &body)?;
                 let key =
@@ -207,14 +210,34 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     let state = member.store()?.snapshot();
     // Compare plaintexts: the secret may have been re-encrypted since the worker read it.
     let decrypt = |secret: &Secret| member.keys.ring.open(secret).ok();
-    let expected = password(&state, vm.as_str(), node.as_str()).as_ref().and_then(decrypt);
-    decrypt(&secret).filter(|requested| Some(requested) == expected.as_ref()).ok_or_else(|| {
-        Error::new(Code::Denied, format!("no VM on node \"{node}\" has this secret"))
-    })
+    let vm = vm_on_node(&state, vm.as_str(), node.as_str());
+    let prefix = vm.as_ref().map(|vm| firmware_state::prefix(vm.meta.uid));
+    let password = vm.and_then(|vm| vm.spec.cloud_init?.password);
+    let password = password.as_ref().and_then(decrypt);
+    let is_own = |plain: &String| {
+        Some(plain) == password.as_ref() || prefix.as_ref().is_some_and(|it| plain.starts_with(it))
+    };
+    decrypt(&secret).filter(is_own).ok_or_else(|| not_own_secret(&node))
 }
 
-/// A VM's encrypted cloud-init password, if the VM is on `node` or migrating to it.
-fn password(state: &Snapshot, vm: &str, node: &str) -> Option<Secret> {
+/// Encrypts the firmware state of a VM on the worker.
+async fn seal_firmware(member: &Member, number: u64, body: &[u8]) -> Result<Option<Secret>> {
+    let (node, (key, plain)): (_, (novacron_store::Key, String)) =
+        parse_request(member, number, body)?;
+    let state = member.store()?.snapshot();
+    let vm = vm_on_node(&state, key.as_str(), node.as_str());
+    if !vm.is_some_and(|vm| plain.starts_with(&firmware_state::prefix(vm.meta.uid))) {
+        return Err(not_own_secret(&node));
+    }
+    member.keys.ring.seal(&state, &key, plain).await
+}
+
+fn not_own_secret(node: &Name) -> Error {
+    Error::new(Code::Denied, format!("no VM on node \"{node}\" has this secret"))
+}
+
+/// The VM, if it is on `node` or migrating to it.
+fn vm_on_node(state: &Snapshot, vm: &str, node: &str) -> Option<Object<Vm>> {
     let row = (NODE_INDEX.to_owned(), node.to_owned());
     // A VM that has left the node has at most files there, which do not count.
     let is_left = |record: &Record| {
@@ -222,7 +245,7 @@ fn password(state: &Snapshot, vm: &str, node: &str) -> Option<Secret> {
     };
     let mut records = state.object_records(vm).into_iter();
     let is_on_node = records.any(|record| record.index.contains(&row) && !is_left(record));
-    object::get_spec::<Vm>(state, vm).ok()?.filter(|_| is_on_node)?.spec.cloud_init?.password
+    object::by_key::<Vm>(state, vm).ok()?.filter(|_| is_on_node)
 }
 
 /// Issues a worker's certificate and lists the replicas that it can contact. The certificate is not

@@ -80,6 +80,14 @@ impl DataKey {
         Ok(Secret::Sealed { sealed: STANDARD.encode(whole) })
     }
 
+    /// Seals with a nonce derived from the key and the text, for callers without randomness. Equal
+    /// texts give equal results, and nothing else is revealed.
+    pub fn seal_deterministic(&self, plain: String) -> Result<Secret> {
+        let hash = Sha256::new_with_prefix("nonce of a secret").chain_update(self.0);
+        let hash = hash.chain_update(&plain).finalize();
+        self.seal(&Secret::Plain(plain), std::array::from_fn(|index| hash[index]))
+    }
+
     /// The plain text of a sealed (or still plain) secret.
     pub fn open(&self, secret: &Secret) -> Result<String> {
         let broken = || Error::internal("a sealed secret cannot be decrypted with this data key");

@@ -21,6 +21,8 @@ pub const RENAME: u32 = 4;
 pub const PROFILES: u32 = 4;
 /// Added VMs with CPU, memory and NIC hot-plug.
 pub const HOTPLUG: u32 = 4;
+/// Added the replicated copy of UEFI variables and TPM state.
+pub const FIRMWARE_STATE: u32 = 4;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

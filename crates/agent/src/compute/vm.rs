@@ -10,6 +10,7 @@ mod cpu;
 pub mod decide;
 mod effect;
 mod events;
+pub(crate) mod firmware;
 mod guest_agent;
 mod hotplug;
 mod hotplug_plan;

@@ -203,5 +203,7 @@ pub struct ImageFiles {
     pub disks: BTreeMap<Name, BackingImage>,
     /// The file of an ISO: raw, read-only, and not usable as a volume's base.
     pub iso: Option<PathBuf>,
+    /// The UEFI variables and TPM state of a whole VM.
+    pub firmware: Option<PathBuf>,
     pub boot: Boot,
 }

@@ -8,7 +8,7 @@
 //! the next one. Replicas keep old keys, so every secret stays readable if a rotation is
 //! interrupted.
 
-use novacron_model::cluster::keyring::KeyStatus;
+use novacron_model::cluster::keyring::{CURRENT, KeyStatus};
 use novacron_model::identity::token::TokenPurpose;
 use novacron_model::{DataKey, Error, Keyring, Level, Member, Object, Result, Secret, Time, Token};
 use novacron_store::{Key, Precondition, Put, Record, Snapshot, Txn, object};
@@ -19,8 +19,6 @@ use crate::admission::{Admitted, Request, require_unchanged_record};
 use crate::cluster::member::numbers;
 use crate::events::{self, EventDraft};
 
-/// Absent until the first rotation.
-const CURRENT: &str = "data-key/current";
 /// Occurs in the JSON of every record that contains a secret.
 const SEALED: &str = "\"sealed\":";
 /// A transaction re-encrypts records until their total size reaches this limit.

@@ -100,7 +100,7 @@ fn fail_over(
     now: Time,
     cache: &mut NodeCache,
 ) -> Result<Txn> {
-    if vm.spec.tpm {
+    if vm.spec.tpm && !super::vm::firmware_can_move(snapshot, vm)? {
         return Err(Error::conflict("its TPM state is stored on that node"));
     }
     let project = ProjectRef::of(snapshot, vm)?;

@@ -9,7 +9,7 @@
 //! address) and `any:PORT/PROTOCOL`, so two VMs can never commit the same port. Ports are unique
 //! across the cluster.
 
-use novacron_model::compute::vm::{Run, VmState};
+use novacron_model::compute::vm::{Run, VmState, firmware_state};
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::{Object, Result, Time, Vm};
 use novacron_store::{Snapshot, Txn, object};
@@ -132,6 +132,15 @@ pub(crate) fn check_not_deleting_or_migrating(vm: &Object<Vm>) -> Result<()> {
 /// The node's name, once it has one.
 pub(crate) fn node(vm: &Object<Vm>) -> Option<&novacron_model::Name> {
     vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref())
+}
+
+/// Whether another node can continue with the VM's UEFI variables and TPM state: the store has a
+/// copy, or no guest has created any yet.
+pub(crate) fn firmware_can_move(state: &Snapshot, vm: &Object<Vm>) -> Result<bool> {
+    let project = crate::admission::ProjectRef::of(state, vm)?;
+    let vm_key = novacron_model::key::object::<Vm>(Some(project.uid), vm.name());
+    let saved = state.get(&novacron_model::key::section(&vm_key, firmware_state::SECTION));
+    Ok(saved.is_some() || vm.status.runtime.as_ref().is_none_or(|runtime| runtime.epoch == 0))
 }
 
 /// Whether a guest process may exist.

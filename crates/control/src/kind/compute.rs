@@ -36,6 +36,7 @@ impl Controlled for Vm {
             assignment: Some(|key| Some(key::section(key, vm::PLACEMENT))),
             writes: &[
                 ("runtime", Write::Assigned),
+                (novacron_model::compute::vm::firmware_state::SECTION, Write::Assigned),
                 (key::CLEANED, Write::Assigned),
                 (DEPARTURE, Write::MigrationSource),
                 (ARRIVAL, Write::MigrationTarget),

@@ -111,7 +111,11 @@ impl Controlled for VmSnapshot {
             // Tasks wait on the snapshot itself, not on its VM.
             follow_from_index: true,
             assignment: Some(|key| Some(key::section(snapshot::vm_of(key)?.as_str(), PLACEMENT))),
-            writes: &[("data", Write::Assigned), (key::CLEANED, Write::Assigned)],
+            writes: &[
+                ("data", Write::Assigned),
+                (novacron_model::compute::vm::firmware_state::SECTION, Write::Assigned),
+                (key::CLEANED, Write::Assigned),
+            ],
         }),
     };
 }

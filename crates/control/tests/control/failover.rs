@@ -329,3 +329,16 @@ fn ha_requires_shared_storage() {
     assert_eq!(node_and_epoch(&world, "db").0, "b");
     assert_eq!(world.get::<Volume>("db-root").status.location.unwrap().node.as_str(), "b");
 }
+
+#[test]
+fn a_vm_with_a_tpm_fails_over_if_the_store_has_its_state() {
+    let mut world = World::new(&[("a", 8, 64)]);
+    launch(&mut world, "win", &json!({"tpm": true}));
+    let saved = json!({"epoch": 1, "digest": "", "archive": {"sealed": ""}});
+    world.report(&world.key::<Vm>("win"), "firmware", &saved);
+    world.add_node("b", 8, Bytes::gib(32));
+    set_health(&mut world, "a", NodeState::Lost);
+    fence(&mut world, "a").unwrap();
+    world.run_control_loop();
+    assert_eq!(node_and_epoch(&world, "win"), ("b".into(), 2));
+}

@@ -109,6 +109,16 @@ pub trait Snapshots: Send + Sync {
     async fn size(&self, drives: &[Drive], tag: Uuid) -> Result<Bytes>;
 }
 
+/// Access to the UEFI variables and the TPM state that the driver keeps for a VM on this host.
+#[async_trait]
+pub trait FirmwareState: Send + Sync {
+    /// Returns the state as one archive; `None` if there is none. Equal states give equal archives.
+    async fn read(&self, uid: Uuid) -> Result<Option<Vec<u8>>>;
+
+    /// Replaces the state with an archive, which may come from a user. The guest must be stopped.
+    async fn write(&self, uid: Uuid, archive: &[u8]) -> Result<()>;
+}
+
 /// The online resize capability, reported as `growth`.
 #[async_trait]
 pub trait OnlineResize: Send + Sync {

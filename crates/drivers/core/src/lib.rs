@@ -23,8 +23,8 @@ use novacron_model::compute::vm::{Cpu, Platform};
 use uuid::Uuid;
 
 pub use capability::{
-    Affinity, Agent, Bridges, Control, Duplex, Exec, ExecOutput, Hotplug, Metrics, NicLink,
-    OnlineResize, PRIVILEGED_PORTS, Screen, Serial, Snapshots,
+    Affinity, Agent, Bridges, Control, Duplex, Exec, ExecOutput, FirmwareState, Hotplug, Metrics,
+    NicLink, OnlineResize, PRIVILEGED_PORTS, Screen, Serial, Snapshots,
 };
 pub use error::{
     BRIDGES_NEED_ROOT, agent_unresponsive, disk_locked, no_such_bridge, no_such_device,
@@ -129,6 +129,11 @@ pub trait Hypervisor: Send + Sync + 'static {
     }
 
     fn snapshots(&self) -> Option<&dyn Snapshots> {
+        None
+    }
+
+    /// Without it, UEFI variables and TPM state move only with a live guest.
+    fn firmware_state(&self) -> Option<&dyn FirmwareState> {
         None
     }
 

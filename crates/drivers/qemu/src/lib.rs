@@ -412,6 +412,10 @@ impl Hypervisor for QemuHypervisor {
         Some(self)
     }
 
+    fn firmware_state(&self) -> Option<&dyn novacron_driver::FirmwareState> {
+        Some(self)
+    }
+
     fn online_resize(&self) -> Option<&dyn OnlineResize> {
         Some(self)
     }

@@ -1,6 +1,8 @@
 //! Non-disk VM state that persists across starts: UEFI variables and TPM state, stored in
 //! `<data>/vms/<uid>/` (mode 0700).
 
+mod archive;
+
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
@@ -120,8 +122,13 @@ impl VmStateDir {
 
 /// Copies a file atomically and durably.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
+    replace(to, &fs::read(from)?)
+}
+
+/// Writes a file atomically and durably.
+fn replace(to: &Path, content: &[u8]) -> std::io::Result<()> {
     let unfinished = to.with_extension("new");
-    fs::write(&unfinished, fs::read(from)?)?;
+    fs::write(&unfinished, content)?;
     File::open(&unfinished)?.sync_all()?;
     fs::rename(&unfinished, to)?;
     File::open(to.parent().unwrap_or(Path::new("/")))?.sync_all()

@@ -9,6 +9,9 @@ use crate::error::{Error, Result};
 use crate::secret::{DataKey, Secret};
 use crate::units::Time;
 
+/// The key of the record with the `id` of the active key; absent until the first rotation.
+pub const CURRENT: &str = "data-key/current";
+
 /// Never empty, oldest first. Clones share their keys.
 #[derive(Debug, Clone)]
 pub struct Keyring(Arc<RwLock<Vec<DataKey>>>);

@@ -34,6 +34,7 @@ use crate::units::{Bytes, MilliCpu, Seconds, Time};
 pub mod cloud_init;
 pub mod cpu;
 pub mod device;
+pub mod firmware_state;
 pub mod hardware;
 pub mod layout;
 pub mod live;

@@ -1,6 +1,7 @@
 //! Live migration, also with local disks and with crashes at each step.
 
 pub mod crashes;
+pub mod firmware;
 pub mod live;
 pub mod local_disks;
 pub mod qemu_versions;

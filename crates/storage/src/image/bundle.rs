@@ -15,6 +15,7 @@
 //! format = 2
 //! vm = "vm.json"           # an `ImageMachine`
 //! kernel = "kernel"        # for direct kernel boot; needs cmdline, initrd is optional
+//! firmware = "firmware"    # optional; UEFI variables and TPM state, in the driver's format
 //!
 //! [[disks]]
 //! name = "root"            # as in vm.json, and in the same order
@@ -45,11 +46,13 @@ use crate::io_error;
 
 pub const KERNEL: &str = "kernel";
 pub const INITRD: &str = "initrd";
+pub const FIRMWARE: &str = "firmware";
 const PACKED_VM: &str = "vm.packed";
 
 const MANIFEST_MAX: u64 = 64 << 10;
 /// Twice the API's size limit for a VM. The content becomes part of the image's status.
 const VM_MAX: u64 = 2 << 20;
+const FIRMWARE_MAX: u64 = 2 << 20;
 const KERNEL_MAX: u64 = 512 << 20;
 const INITRD_MAX: u64 = 2 << 30;
 
@@ -173,6 +176,7 @@ impl Unpacker {
             (manifest.vm.as_ref(), PACKED_VM, VM_MAX),
             (manifest.kernel.as_ref(), KERNEL, KERNEL_MAX),
             (manifest.initrd.as_ref(), INITRD, INITRD_MAX),
+            (manifest.firmware.as_ref(), FIRMWARE, FIRMWARE_MAX),
         ];
         let parts =
             parts.into_iter().filter_map(|(name, to, max)| Some((name?, to.to_owned(), max)));

@@ -11,6 +11,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 use tar::{EntryType, Header};
 
+use super::bundle::FIRMWARE;
 use super::bundle::manifest::{DiskEntry, FORMAT, MANIFEST, Manifest, VM};
 
 /// Tar archives consist of blocks of this size.
@@ -38,13 +39,15 @@ pub struct Packing {
     pub os: String,
     pub machine: ImageMachine,
     pub kernel: Option<Kernel>,
+    /// The driver's archive of UEFI variables and TPM state.
+    pub firmware: Option<Vec<u8>>,
     /// Standalone qcow2 files.
     pub disks: Vec<Part>,
 }
 
 /// Returns the archive as a stream.
 pub fn pack(packing: Packing) -> Result<Part> {
-    let Packing { os, machine, kernel, disks } = packing;
+    let Packing { os, machine, kernel, firmware, disks } = packing;
     let mut manifest =
         Manifest { format: FORMAT, os, vm: Some(VM.to_owned()), ..Manifest::default() };
     let mut files = Vec::new();
@@ -55,6 +58,10 @@ pub fn pack(packing: Packing) -> Result<Part> {
             manifest.initrd = Some(INITRD.to_owned());
             files.push((INITRD.to_owned(), initrd));
         }
+    }
+    if let Some(firmware) = firmware {
+        manifest.firmware = Some(FIRMWARE.to_owned());
+        files.push((FIRMWARE.to_owned(), whole(firmware.into())));
     }
     for (disk, content) in machine.disks.iter().zip(disks) {
         // The prefix keeps disk names from colliding with other entries.

@@ -50,6 +50,8 @@ pub struct ImageFiles {
     pub iso: Option<PathBuf>,
     /// The disk or ISO is the unchanged source file. Not recorded by older versions.
     pub unconverted: bool,
+    /// The UEFI variables and TPM state of a whole VM.
+    pub firmware: Option<PathBuf>,
     pub boot: Boot,
 }
 
@@ -214,6 +216,7 @@ impl Record {
             machine: self.machine,
             iso: (self.kind == ImageKind::Iso).then(|| dir.join(CD)),
             unconverted: self.unconverted,
+            firmware: Some(dir.join(bundle::FIRMWARE)).filter(|path| path.exists()),
             boot,
         }
     }

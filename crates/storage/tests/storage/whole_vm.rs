@@ -48,6 +48,7 @@ async fn packed_vm_round_trips_through_import() {
         os: "Debian 12".to_owned(),
         machine: machine(&disks),
         kernel: Some(kernel),
+        firmware: None,
         disks: vec![part(file), part(raw)],
     };
     let content = packed(packing).await;
@@ -81,8 +82,13 @@ async fn packed_vm_round_trips_through_import() {
 #[tokio::test]
 async fn vm_without_disks_or_kernel_is_imported() {
     let fixture = fixture().await;
-    let packing =
-        Packing { os: String::new(), machine: machine(&json!([])), kernel: None, disks: vec![] };
+    let packing = Packing {
+        os: String::new(),
+        machine: machine(&json!([])),
+        kernel: None,
+        firmware: None,
+        disks: vec![],
+    };
     let content = packed(packing).await;
     let image = Uuid::now_v7();
     let files = importer(&fixture).import(image, upload(content), None, &quiet).await.unwrap();

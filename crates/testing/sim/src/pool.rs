@@ -566,7 +566,7 @@ impl Pool for SimPool {
         let has_disk = content.kind == ImageKind::Disk || content.machine.is_some();
         let names = content.machine.into_iter().flat_map(|machine| machine.disks);
         let disks = names.map(|item| (item.name, disk.clone())).collect();
-        Ok(ImageFiles { disk: has_disk.then_some(disk), disks, iso, boot })
+        Ok(ImageFiles { disk: has_disk.then_some(disk), disks, iso, firmware: None, boot })
     }
 
     async fn read(&self, file: &Path) -> Result<Content> {

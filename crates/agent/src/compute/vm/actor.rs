@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::decide::decide;
 use super::effect::{self, EffectContext};
 use super::events;
+use super::firmware::Firmware;
 use super::guest_agent::GuestAgentProbe;
 use super::machine;
 use super::migration;
@@ -51,6 +52,8 @@ struct Actor {
     started_handle: Option<Handle>,
     probe: GuestAgentProbe,
     started_at: Instant,
+    /// When the firmware state of a live guest is next compared with its copy.
+    firmware_due: Instant,
     /// The retry back-off; grows with consecutive failures.
     backoff: Duration,
 }
@@ -89,6 +92,7 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
         started_handle: None,
         probe: GuestAgentProbe::default(),
         started_at: Instant::now(),
+        firmware_due: Instant::now(),
         backoff: BACKOFF_MIN,
     };
     while !actor.node.shutdown.is_cancelled() {
@@ -230,6 +234,10 @@ impl Actor {
         {
             let (disk, disk_state) = (Name::new(vm.name())?, Disks::Waiting(reason));
             unready.insert(0, Unready { disk, state: disk_state });
+        }
+        if is_local {
+            let firmware = Firmware { node: &self.node, state, key, vm };
+            firmware.sync(guest.as_ref(), &mut self.firmware_due).await?;
         }
         let snapshots = observe::snapshots(state, key, vm)?;
         let nics = match &guest {

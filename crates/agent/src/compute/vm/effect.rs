@@ -9,6 +9,7 @@ use novacron_model::{Error, Object, Result, Snapshot as VmSnapshot, Vm};
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
+use super::firmware::Firmware;
 use super::view::{Effect, GuestLease};
 use super::{bridges, claim, hotplug, machine, migration_effects, observe, snapshot};
 use crate::node::{Node, project_of};
@@ -25,6 +26,12 @@ pub(super) struct EffectContext<'a> {
     pub runtime: &'a Runtime,
     pub handle: Option<&'a Handle>,
     pub lease: GuestLease,
+}
+
+impl<'a> EffectContext<'a> {
+    pub fn firmware(self) -> Firmware<'a> {
+        Firmware { node: self.node, state: self.state, key: self.key, vm: self.vm }
+    }
 }
 
 /// Executes the effect and returns the handle of the process that it started, if any.
@@ -131,6 +138,7 @@ async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
         check_ports(&machine)?;
     }
     claim::record(node, state, key, vm, &vm.spec.disks).await?;
+    context.firmware().seed_from_image().await?;
     let handle = node.config.hypervisor.ensure(&machine).await?;
     if lease.needed
         && let Err(error) =
@@ -220,6 +228,7 @@ async fn restore(context: EffectContext<'_>, name: &str) -> Result<()> {
     disks.retain(|disk| disk.volume.as_ref().is_some_and(|name| covered.contains(name)));
     let drives = machine::drives(node, state, key, vm, &disks).await?;
     snapshots.restore(&drives, snapshot.meta.uid).await?;
+    context.firmware().restore(name).await?;
     // A restore shrinks a disk to its size at the time of the snapshot.
     for volume in machine::volumes(state, key, &disks)? {
         let pool = node.pool(state, volume.spec.pool.as_str()).await?;

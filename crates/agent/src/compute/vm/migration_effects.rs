@@ -38,6 +38,7 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     let machine = machine::with_slots(machine, hardware);
     claim::check(node, state, key, &incoming).await?;
+    context.firmware().prepare_incoming().await?;
     let handle = node.config.hypervisor.ensure(&machine).await?;
     if lease.needed {
         node.leases.guard(&handle).await?;

@@ -39,6 +39,9 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
     } else {
         let data = data(context, take(context, work.uid).await);
         let mut txn = report::section(state, &snapshot_key, "data", &data)?;
+        if data.error.is_none() {
+            txn.merge(context.firmware().for_snapshot(&snapshot_key).await?);
+        }
         report::add_log(&mut txn, node, state, &snapshot_key, work.uid)?;
         txn
     };

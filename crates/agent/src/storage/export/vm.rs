@@ -14,7 +14,7 @@ use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
 use super::{check_ready, hold_permit, permit, ready_snapshot, running, shutting_down, stage};
-use crate::compute::vm::machine;
+use crate::compute::vm::{firmware, machine};
 use crate::node::{Node, object_key_of, project_of};
 use crate::storage::pool::Content;
 
@@ -82,7 +82,10 @@ impl ExportContext<'_> {
         };
         let os = image.map(|image| image.spec.os).unwrap_or_default();
         let machine = machine_of(self.vm, &included)?;
-        let Part { size, bytes } = pack::pack(Packing { os, machine, kernel, disks })?;
+        let firmware =
+            firmware::for_export(self.node, self.state, self.key, self.vm, snapshot.as_ref());
+        let firmware = firmware.await?;
+        let Part { size, bytes } = pack::pack(Packing { os, machine, kernel, firmware, disks })?;
         Ok(Content { size, bytes })
     }
 

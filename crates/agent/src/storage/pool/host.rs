@@ -265,8 +265,8 @@ impl Pool for Dir {
             Error::unavailable(format!("the files of image {uid} are missing"))
                 .hint("import the image again")
         })?;
-        let HostFiles { disk, disks, iso, boot, .. } = files;
-        Ok(ImageFiles { disk, disks, iso, boot })
+        let HostFiles { disk, disks, iso, firmware, boot, .. } = files;
+        Ok(ImageFiles { disk, disks, iso, firmware, boot })
     }
 
     async fn read(&self, file: &Path) -> Result<Content> {

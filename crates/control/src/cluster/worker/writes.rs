@@ -6,6 +6,7 @@
 //! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
 //! | deleting `vm#left/NODE` | itself |
 //! | `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `#cleaned` | objects on it |
+//! | `vm#firmware`, `snapshot#firmware` | objects on it |
 //! | `vm#departure`, `#arrival`; the prepared switch transaction | VMs migrating from or to it |
 //! | `task#log` | tasks that wait for objects on it |
 //!

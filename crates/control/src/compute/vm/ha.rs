@@ -2,10 +2,12 @@
 
 use novacron_model::compute::vm::{Ha, VmSpec};
 use novacron_model::{Error, Name, Pool, Result, Volume};
+use novacron_store::version::FIRMWARE_STATE;
 use novacron_store::{Snapshot, object};
 
 use super::disks::NewVolume;
 use crate::admission::ProjectRef;
+use crate::cluster::member::version;
 
 const RESTART_ORDERS: std::ops::RangeInclusive<i32> = -1000..=1000;
 
@@ -41,8 +43,8 @@ pub(super) fn check(
         }
     }
     if spec.tpm {
-        let message = "a VM with a TPM cannot fail over: the TPM state is stored on one node";
-        return Err(Error::conflict(message).at("spec.ha"));
+        let allowed = version::require(state, FIRMWARE_STATE, "failover of a VM with a TPM");
+        return allowed.map_err(|error| error.at("spec.ha"));
     }
     Ok(())
 }

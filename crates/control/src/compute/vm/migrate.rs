@@ -8,17 +8,19 @@ use novacron_model::compute::vm::migration::{
     MigrationStep,
 };
 use novacron_model::compute::vm::platform::POST_COPY_PREEMPT;
-use novacron_model::compute::vm::{CellShare, Cpu, Firmware, NumaPolicy, Placement, Run, VmState};
+use novacron_model::compute::vm::{CellShare, Cpu, NumaPolicy, Placement, Run, VmState};
 use novacron_model::request::MigrateRequest;
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::task::{Action, MigrationReport};
 use novacron_model::{Bytes, Error, Kind, Name, Node, Object, Result, Seconds, Snapshot, Vm, key};
+use novacron_store::version::FIRMWARE_STATE;
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 
 use super::{PLACEMENT, hardware, node, put_spec, storage_migration};
 use crate::admission::{
     Admitted, ProjectRef, Request, require_unchanged, require_unchanged_record,
 };
+use crate::cluster::member::version;
 use crate::compute::scheduler::{self, Assignment, PlacementConstraints};
 use crate::compute::{capacity, migration};
 use crate::events::display_ref;
@@ -90,8 +92,8 @@ fn is_moved_live(state: &StateSnapshot, vm: &Object<Vm>) -> Result<bool> {
     let busy = |reason: &str| Err(refused(vm, reason).hint("try again in a moment"));
     let Some(runtime) = &vm.status.runtime else { return busy("is being created") };
     match (runtime.state, vm.spec.run) {
-        (VmState::Running, _) | (VmState::Paused, Run::Paused) if vm.spec.tpm => {
-            Err(refused(vm, "has a TPM, whose state cannot be moved yet"))
+        (VmState::Running, Run::Running) | (VmState::Paused, Run::Paused) if vm.spec.tpm => {
+            version::require(state, FIRMWARE_STATE, "migration of a VM with a TPM").map(|()| true)
         }
         (VmState::Running, Run::Running) | (VmState::Paused, Run::Paused) => Ok(true),
         (VmState::Paused, _) => Err(refused(vm, "was halted by its hypervisor")
@@ -115,8 +117,8 @@ fn check_can_move_offline(state: &StateSnapshot, vm: &Object<Vm>) -> Result<()> 
     if !restored || snapshots.iter().any(busy) {
         return Err(refused(vm, "has a disk operation in progress").hint("try again in a moment"));
     }
-    if vm.spec.tpm || vm.spec.firmware != Firmware::Bios {
-        let hint = "start it first: live migration transfers the UEFI variables";
+    if vm.spec.has_firmware_state() && !super::firmware_can_move(state, vm)? {
+        let hint = "start it first: its UEFI variables and TPM state then move with it";
         return Err(refused(vm, "has firmware variables stored on its node").hint(hint));
     }
     Ok(())

@@ -31,6 +31,9 @@ pub struct Manifest {
     pub initrd: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cmdline: Option<String>,
+    /// The UEFI variables and TPM state of a whole VM.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub firmware: Option<String>,
     /// The single disk of a bundle without a VM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<String>,
@@ -79,6 +82,7 @@ impl Manifest {
             ("vm", self.vm.is_some() && !whole_vm),
             ("disks", !self.disks.is_empty() && !whole_vm),
             ("disk", self.disk.is_some() && whole_vm),
+            ("firmware", self.firmware.is_some() && !whole_vm),
             ("initrd", self.initrd.is_some() && self.kernel.is_none()),
         ];
         match foreign.iter().find(|(_, foreign)| *foreign) {
