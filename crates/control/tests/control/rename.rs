@@ -113,5 +113,5 @@ fn images_networks_and_groups_are_renamed_only_while_unused() {
     }
     assert!(world.find::<Image>("spare").is_none() && world.find::<Image>("renamed").is_some());
     assert!(error_text(submit(&mut world, KindId::Image, "debian", "os")).contains("is used by"));
-    assert!(error_text(submit(&mut world, KindId::Network, "default", "x")).contains("built-in"));
+    assert!(error_text(submit(&mut world, KindId::Network, "user", "x")).contains("built-in"));
 }

@@ -129,9 +129,7 @@ impl Actor {
             |vm: &Object<Vm>| vm.status.left.iter().any(|left| left.node == node.config.node);
         let Some(vm) = vm.filter(|vm| left(vm) || !report::is_cleaned(&state, &key)) else {
             self.clear_progress();
-            if let Some(uid) = self.uid.filter(|uid| !is_renamed(&node, &state, *uid)) {
-                node.vm_logs.forget(uid);
-            }
+            self.uid.inspect(|uid| forget_log_unless_renamed(&node, &state, *uid));
             return Ok(Next::Leave);
         };
         self.load_runtime(&vm);
@@ -493,10 +491,12 @@ impl Actor {
     }
 }
 
-/// Whether a VM that no longer exists under its actor's key is on this node under another name.
-fn is_renamed(node: &Node, state: &Snapshot, uid: Uuid) -> bool {
+/// Drops the log of a VM that is gone from its actor's key, unless it is here under another name.
+fn forget_log_unless_renamed(node: &Node, state: &Snapshot, uid: Uuid) {
     let assigned = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
-    assigned.iter().any(|vm| vm.meta.uid == uid && vm.meta.deleting.is_none())
+    if !assigned.iter().any(|vm| vm.meta.uid == uid && vm.meta.deleting.is_none()) {
+        node.vm_logs.forget(uid);
+    }
 }
 
 /// The progress step of a VM in this state; `None` if the state is stable.
