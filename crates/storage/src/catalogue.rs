@@ -10,7 +10,7 @@ use novacron_model::storage::checksum::{self, SHA512_DIGITS};
 use novacron_model::{Error, Result, text};
 use serde::Deserialize;
 
-use crate::image::{Checksum, Published, TextFetchError, fetch_text};
+use crate::image::{Checksum, Fallback, Published, TextFetchError, fetch_text};
 
 const BUILT_IN: &str = include_str!("catalogue.toml");
 const TEXT_MAX: u64 = 4 << 20;
@@ -58,24 +58,18 @@ impl Catalogue {
             error.field = Some("spec.source.catalogue".to_owned());
             error.hint("`novacron image catalogue` lists the available images")
         })?;
-        let sum = match (&entry.sums, entry.sha256) {
-            (Some(sums), _) => {
-                let text = fetch_text(sums, TEXT_MAX).await;
-                let text = text.map_err(|error| unreached(name, error))?;
-                published_sum(&text, &entry.url).ok_or_else(|| {
-                    Error::unavailable(format!("the publisher's checksums do not list {name}"))
-                        .hint(
-                            "the file may have been renamed; a newer NovaCron may have the new URL",
-                        )
-                })?
+        let primary = locate(&entry, &entry.url, entry.sums.as_deref()).await;
+        let Some(url) = &entry.fallback_url else { return primary };
+        let sums = entry.fallback_sums.as_deref().or(entry.sums.as_deref());
+        match primary {
+            Ok(primary) => {
+                let fallback = Fallback { url: url.clone(), sums: sums.map(str::to_owned) };
+                Ok(Published { fallback: Some(fallback), ..primary })
             }
-            (None, Some(sum)) => match checksum::parse(&sum)? {
-                digest if digest.len() == SHA512_DIGITS => Checksum::Sha512(digest),
-                digest => Checksum::Sha256(digest),
-            },
-            (None, None) => return Err(Error::internal("an entry without a checksum")),
-        };
-        Ok(Published { name: entry.name, url: entry.url, sum })
+            Err(error) => {
+                locate(&entry, url, sums).await.map_err(|other| both_failed(error, &other))
+            }
+        }
     }
 
     async fn read(&self) -> Result<Vec<CatalogueEntry>, TextFetchError> {
@@ -94,6 +88,36 @@ impl Catalogue {
 fn read_file(path: &Path) -> std::io::Result<String> {
     text::decode(&std::fs::read(path)?)
         .map_err(|error| std::io::Error::other(format!("it {error}")))
+}
+
+/// The image of an entry at `url`, with its checksum from the file `sums` or from the entry.
+async fn locate(entry: &CatalogueEntry, url: &str, sums: Option<&str>) -> Result<Published> {
+    let sum = match (sums, &entry.sha256) {
+        (Some(sums), _) => fetch_sum(&entry.name, url, sums).await?,
+        (None, Some(sum)) => match checksum::parse(sum)? {
+            digest if digest.len() == SHA512_DIGITS => Checksum::Sha512(digest),
+            digest => Checksum::Sha256(digest),
+        },
+        (None, None) => return Err(Error::internal("an entry without a checksum")),
+    };
+    Ok(Published { name: entry.name.clone(), url: url.to_owned(), sum, fallback: None })
+}
+
+/// Fetches the checksum file `sums` and finds the checksum of the image at `url`.
+pub(crate) async fn fetch_sum(name: &str, url: &str, sums: &str) -> Result<Checksum> {
+    let text = fetch_text(sums, TEXT_MAX).await.map_err(|error| unreached(name, error))?;
+    published_sum(&text, url).ok_or_else(|| {
+        Error::unavailable(format!("the publisher's checksums do not list {name}"))
+            .hint("the file may have been renamed; a newer NovaCron may have the new URL")
+    })
+}
+
+/// The error of an entry's first location, extended by that of its fallback.
+pub(crate) fn both_failed(mut first: Error, fallback: &Error) -> Error {
+    if first.message != fallback.message {
+        first.message = format!("{} (fallback URL: {})", first.message, fallback.message);
+    }
+    first
 }
 
 /// The error for an unreachable publisher.
@@ -134,7 +158,11 @@ fn parse(text: &str) -> Result<Vec<CatalogueEntry>> {
         if listing.image[..n].iter().any(|other| other.name == *name) {
             return Err(bad(format!("{name} is listed twice")));
         }
-        if !is_url(&entry.url) || !entry.sums.iter().all(is_url) {
+        if entry.fallback_sums.is_some() && entry.fallback_url.is_none() {
+            return Err(bad(format!("{name} has fallback_sums but no fallback_url")));
+        }
+        let optional = [&entry.sums, &entry.fallback_url, &entry.fallback_sums];
+        if !is_url(&entry.url) || !optional.into_iter().flatten().all(is_url) {
             return Err(bad(format!("{name} has a URL that is not http or https")));
         }
         if entry.sums.is_some() == entry.sha256.is_some() || !entry.sha256.iter().all(hex) {

@@ -1,26 +1,33 @@
 //! Imports images: turns data from a URL or a client into backing files for volumes.
 //!
 //! ```text
-//!  receive ─▶ arrived (durable) ─▶ inspect ─▶ convert or unpack ─▶ publish (durable)
+//!  receive ─▶ arrived (durable) ─▶ decompress, unpack ─▶ inspect ─▶ convert ─▶ publish (durable)
 //! ```
 //!
 //! Images are untrusted. Our own code detects the format; QEMU never probes it. An image that
-//! references other files, claims absurd sizes or is inconsistent is rejected before any external
-//! program reads it. An import can be cancelled at any time and leaves nothing behind, except a
-//! fully received source, from which [`Importer::finish`] resumes.
+//! references files outside the import, claims absurd sizes or is inconsistent is rejected before
+//! any external program reads it. An import can be cancelled at any time and leaves nothing behind,
+//! except a fully received source, from which [`Importer::finish`] resumes.
 //!
 //! Raw disks and ordinary qcow2 disks are used as received: they are hard-linked, not rewritten.
 //! Either can back a volume.
 
+mod archive;
 mod boot;
 mod build;
 mod bundle;
 mod checksum;
+mod compression;
 mod detect;
+mod extents;
+mod extract;
 mod fetch;
+mod file_set;
+mod foreign;
 mod iso;
 mod local_file;
 mod lock;
+mod ovf;
 pub mod pack;
 mod receive;
 mod record;
@@ -85,6 +92,16 @@ pub struct Published {
     pub name: String,
     pub url: String,
     pub sum: Checksum,
+    /// Used if the download from `url` fails.
+    pub fallback: Option<Fallback>,
+}
+
+/// The second location of a catalogue image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fallback {
+    pub url: String,
+    /// The URL of its checksum file; `None` if the entry has a fixed checksum.
+    pub sums: Option<String>,
 }
 
 /// A checksum in lower-case hex.

@@ -15,8 +15,12 @@ pub fn options(disk: (&Path, DiskFormat), image: Option<(&Path, DiskFormat)>) ->
 
 /// The options for the top layer only.
 pub fn own_options((path, format): (&Path, DiskFormat)) -> String {
-    let (format, path) = (format.as_str(), doubled_commas(path));
-    format!("driver={format},file.driver=file,file.filename={path}")
+    file_options(path, format.as_str())
+}
+
+/// The options for one file in the format that QEMU calls `driver`.
+pub fn file_options(path: &Path, driver: &str) -> String {
+    format!("driver={driver},file.driver=file,file.filename={}", doubled_commas(path))
 }
 
 fn doubled_commas(path: &Path) -> String {

@@ -51,6 +51,12 @@ pub enum Format {
     Raw,
     Vmdk,
     Vhdx,
+    Vhd,
+    Vdi,
+    Qed,
+    /// QCOW version 1.
+    Qcow,
+    Parallels,
 }
 
 impl Format {
@@ -60,12 +66,17 @@ impl Format {
             Self::Raw => "raw",
             Self::Vmdk => "vmdk",
             Self::Vhdx => "vhdx",
+            Self::Vhd => "vpc",
+            Self::Vdi => "vdi",
+            Self::Qed => "qed",
+            Self::Qcow => "qcow",
+            Self::Parallels => "parallels",
         }
     }
 
     /// Whether this format's tables are first read, and thus validated, during conversion.
     fn is_unchecked(self) -> bool {
-        matches!(self, Self::Vmdk | Self::Vhdx)
+        !matches!(self, Self::Qcow2 | Self::Raw)
     }
 }
 
@@ -162,8 +173,13 @@ impl QemuImg {
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<()> {
         let limits = Limits { output: max_file_size(size), time: time_for(size.0) };
-        let args = ["convert", "-p", "-f", from.1.as_str(), "-O", to.1.as_str()].map(OsStr::new);
-        let args = [args.as_slice(), &[from.0.as_os_str(), to.0.as_os_str()]].concat();
+        let mut options = layers::file_options(from.0, from.1.as_str());
+        if from.1 == Format::Vhd {
+            // For some producers QEMU derives the size from the CHS geometry, which loses the end.
+            options.push_str(",force_size_calc=current_size");
+        }
+        let args = ["convert", "-p", "-O", to.1.as_str(), "--image-opts", &options].map(OsStr::new);
+        let args = [args.as_slice(), &[to.0.as_os_str()]].concat();
         let result = self.run(&args, limits, progress).await?;
         if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(to.0));

@@ -23,6 +23,8 @@ pub const PROFILES: u32 = 4;
 pub const HOTPLUG: u32 = 4;
 /// Added the replicated copy of UEFI variables and TPM state.
 pub const FIRMWARE_STATE: u32 = 4;
+/// Added VHD, VDI, QED, QCOW, Parallels and OVA as values of an image's format.
+pub const MORE_IMAGE_FORMATS: u32 = 4;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

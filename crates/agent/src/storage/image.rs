@@ -13,7 +13,7 @@ use novacron_model::monitoring::event::Level;
 use novacron_model::storage::image::{ImageContent, ImageKind, ImageSource};
 use novacron_model::task::Live;
 use novacron_model::{Bytes, Error, Image, Object, Result};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, Snapshot, object, version};
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -120,8 +120,11 @@ async fn import(
     };
     node.progress.pause(uid);
     let Some(imported) = imported else { return Ok(()) };
-    let content = imported.unwrap_or_else(|error| failed(&error));
+    let mut content = imported.unwrap_or_else(|error| failed(&error));
     let state = node.store.snapshot();
+    if version::active(state.state()) < version::MORE_IMAGE_FORMATS {
+        content.format = content.format.filter(|format| format.predates_version_4());
+    }
     let mut txn = report::section(&state, slot.object_key(), SECTION, &content)?;
     let name = image.name();
     let (level, kind, text) = match &content.error {

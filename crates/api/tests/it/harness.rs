@@ -509,6 +509,8 @@ impl Gateway for FakeGateway {
             url: "https://example.org/debian.qcow2".to_owned(),
             sums: Some("https://example.org/SHA512SUMS".to_owned()),
             sha256: None,
+            fallback_url: None,
+            fallback_sums: None,
         };
         Ok(Catalogue { items: vec![entry] })
     }

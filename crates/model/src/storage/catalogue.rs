@@ -25,6 +25,12 @@ pub struct CatalogueEntry {
     /// Fixed checksum, for an image that never changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
+    /// URL of the image if `url` or `sums` fails, for example after the release was archived.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback_url: Option<String>,
+    /// URL of the checksum file for `fallback_url`. Defaults to `sums`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback_sums: Option<String>,
 }
 
 /// Response of `GET /v1/catalogue`.

@@ -13,6 +13,7 @@ use crate::name::Name;
 use crate::storage::volume::Location;
 use crate::units::{Bytes, Time};
 
+pub mod descriptor;
 mod machine;
 
 pub use machine::{ImageDisk, ImageMachine};
@@ -184,7 +185,7 @@ pub enum ImageKind {
     Iso,
 }
 
-/// Format of the source, detected from its first bytes.
+/// Format of the source after decompression, detected from its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ImageFormat {
@@ -195,4 +196,19 @@ pub enum ImageFormat {
     Iso,
     /// A tar archive with a NovaCron manifest.
     Bundle,
+    Vhd,
+    Vdi,
+    Qed,
+    /// QCOW version 1.
+    Qcow,
+    Parallels,
+    /// An OVF descriptor with its disks.
+    Ova,
+}
+
+impl ImageFormat {
+    /// Whether nodes below cluster version 4 can read this value.
+    pub fn predates_version_4(self) -> bool {
+        matches!(self, Self::Raw | Self::Qcow2 | Self::Vmdk | Self::Vhdx | Self::Iso | Self::Bundle)
+    }
 }

@@ -3,21 +3,39 @@
 
 use std::path::{Path, PathBuf};
 
+use novacron_model::storage::image::descriptor;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::step as steps;
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Name, Result};
 use uuid::Uuid;
 
-use super::bundle::{self, Bundle};
+use super::bundle::{self, Bundle, PackedDisk};
+use super::compression::decompress;
 use super::detect::{self, Detected};
+use super::file_set::{self, FileSet};
+use super::ovf::{DiskSource, Ovf};
 use super::record::{self, Disk, Record};
 use super::writeback::BackgroundWriteback;
 use super::{
-    CD, Importer, Progress, ReceivedSource, SOURCE, Staging, WORK, checksum, report, step,
+    CD, Importer, Progress, ReceivedSource, SOURCE, Staging, WORK, archive, checksum, extents,
+    extract, report, step,
 };
 use crate::io_error;
 use crate::qemu_img::{Check, Format};
+
+/// The subdirectory of the staging directory for decompressed and unpacked files.
+const UNPACKED: &str = "unpacked";
+
+/// The directories and input files of one build.
+struct Build<'a> {
+    /// Becomes the image's directory.
+    work: &'a Path,
+    /// Holds intermediate files.
+    unpacked: &'a Path,
+    files: FileSet,
+    progress: Progress<'a>,
+}
 
 impl Importer {
     pub(super) async fn make(
@@ -28,53 +46,116 @@ impl Importer {
         progress: Progress<'_>,
     ) -> Result<()> {
         let work = Staging::fresh(staging.join(WORK))?;
+        let unpacked = Staging::fresh(staging.join(UNPACKED))?;
         let source = staging.join(SOURCE);
         step(progress, steps::CHECK);
         let mut record = Record::new(received);
         let unknown = received.sha256.is_empty();
         let sum = unknown.then(|| checksum::begin(&source, received.size)).transpose()?;
-        let detected = detect::detect(&source)?;
-        record.set_format(detected.format());
-        let unconverted = match detected {
-            Detected::Bundle => {
-                step(progress, steps::UNPACK);
-                let mut bundle =
-                    bundle::unpack(&source, &work.path, self.limits.virtual_size).await?;
-                record.set_disks(&self.make_disks(&mut bundle, &work.path, progress).await?);
-                record.set_bundle(bundle);
-                false
-            }
-            Detected::Iso => {
-                keep(&source, &work.path.join(CD))?;
-                record.set_iso();
-                true
-            }
-            _ => {
-                let disk = self.make_disk(&source, &work.path, None, progress).await?;
-                record.set_disks(&[disk]);
-                disk.unconverted
-            }
-        };
-        record.unconverted = unconverted;
+        let files = FileSet::downloaded(staging);
+        let mut build = Build { work: &work.path, unpacked: &unpacked.path, files, progress };
+        let main = self.unpack(&source, &mut build).await?;
+        record.unconverted = self.make_content(&main, &build, &mut record).await? && main == source;
         // A kept source can be hashed at any time; a discarded one must be hashed now.
-        if let Some(sum) = sum.filter(|_| !unconverted) {
+        if let Some(sum) = sum.filter(|_| !record.unconverted) {
             record.sha256 = sum.end().await?;
         }
         record.write(&work.path)?;
         self.pool.publish_image(image, &work.path).await
     }
 
-    /// Builds a bundle's disks in `work`, in bundle order.
-    async fn make_disks(
+    /// Removes compression, unpacks an archive that is not a bundle, and returns the main file.
+    async fn unpack(&self, source: &Path, build: &mut Build<'_>) -> Result<PathBuf> {
+        let plain = self.decompress(source, "source", build).await?;
+        if detect::detect(&plain)? != Detected::Bundle || archive::is_bundle(&plain)? {
+            return Ok(plain);
+        }
+        step(build.progress, steps::UNPACK);
+        let (from, to) = (plain.clone(), build.unpacked.to_owned());
+        let files = extract::run(self.limits, move |limited| archive::unpack(limited, &from, &to));
+        let (main, files) = FileSet::of_archive(files.await?)?;
+        build.files = files;
+        if plain != source {
+            std::fs::remove_file(&plain).map_err(io_error::at(&plain, "remove"))?;
+        }
+        self.decompress(&main, "main", build).await
+    }
+
+    /// Decompresses a compressed file into the intermediate file `name`.
+    async fn decompress(&self, from: &Path, name: &str, build: &Build<'_>) -> Result<PathBuf> {
+        let started = || step(build.progress, steps::UNPACK);
+        decompress(from, build.unpacked.join(name), self.limits, started).await
+    }
+
+    /// Builds the image's files from `main`, and returns whether that file is used unchanged.
+    async fn make_content(
         &self,
-        bundle: &mut Bundle,
-        work: &Path,
-        progress: Progress<'_>,
-    ) -> Result<Vec<Disk>> {
+        main: &Path,
+        build: &Build<'_>,
+        record: &mut Record,
+    ) -> Result<bool> {
+        let detected = detect::detect(main)?;
+        record.set_format(detected.format());
+        let mut bundle = match detected {
+            Detected::Bundle => {
+                step(build.progress, steps::UNPACK);
+                bundle::unpack(main, build.work, self.limits.virtual_size).await?
+            }
+            Detected::Ovf => self.read_ovf(main, build).await?,
+            Detected::Iso => {
+                keep(main, &build.work.join(CD))?;
+                record.set_iso();
+                return Ok(true);
+            }
+            _ => {
+                let disk = self.make_disk(main, None, build).await?;
+                record.set_disks(&[disk]);
+                return Ok(disk.unconverted);
+            }
+        };
+        record.set_disks(&self.make_disks(&mut bundle, build).await?);
+        record.set_bundle(bundle);
+        Ok(false)
+    }
+
+    /// Describes the VM of an OVF descriptor as a bundle.
+    async fn read_ovf(&self, path: &Path, build: &Build<'_>) -> Result<Bundle> {
+        let ovf = Ovf::parse(&descriptor::text_of(&read_descriptor(path)?))?;
+        let (machine, mut disks) = (ovf.machine()?, Vec::new());
+        for (disk, source) in machine.disks.iter().zip(ovf.disks()?) {
+            let name = format!("disk-{}", disk.name);
+            let path = build.unpacked.join(&name);
+            match source {
+                DiskSource::File(file) => {
+                    let from = build.files.resolve(&file)?;
+                    if self.decompress(from, &name, build).await? == from {
+                        keep(from, &path)?;
+                    }
+                }
+                DiskSource::Blank(size) => {
+                    self.check_virtual_size(Bytes(size))?;
+                    extents::create_blank(&path, size)?;
+                }
+            }
+            disks.push(PackedDisk { name: Some(disk.name.clone()), path });
+        }
+        Ok(Bundle { os: String::new(), kernel: None, disks, machine: Some(machine) })
+    }
+
+    fn check_virtual_size(&self, size: Bytes) -> Result<()> {
+        if size <= self.limits.virtual_size {
+            return Ok(());
+        }
+        let message = format!("the virtual size {size} exceeds {}", self.limits.virtual_size);
+        Err(Error::new(Code::TooLarge, message).at("spec.source"))
+    }
+
+    /// Builds a bundle's disks, in bundle order.
+    async fn make_disks(&self, bundle: &mut Bundle, build: &Build<'_>) -> Result<Vec<Disk>> {
         let mut disks = Vec::new();
         for packed in &bundle.disks {
             let name = packed.name.as_ref();
-            disks.push(self.make_disk(&packed.path, work, name, progress).await?);
+            disks.push(self.make_disk(&packed.path, name, build).await?);
             std::fs::remove_file(&packed.path).map_err(io_error::at(&packed.path, "remove"))?;
         }
         // Use each disk's actual size, not the size that the bundle declares.
@@ -85,30 +166,31 @@ impl Importer {
         Ok(disks)
     }
 
-    /// Builds a disk in `work` from a file of unknown format. `name` is its name in a whole-VM
-    /// bundle.
-    async fn make_disk(
-        &self,
-        from: &Path,
-        work: &Path,
-        name: Option<&Name>,
-        progress: Progress<'_>,
-    ) -> Result<Disk> {
-        let (format, size, as_is) = match detect::detect(from)? {
+    /// Builds a disk from a file of unknown format. `name` is its name in a whole-VM bundle.
+    async fn make_disk(&self, from: &Path, name: Option<&Name>, build: &Build<'_>) -> Result<Disk> {
+        let (work, progress) = (build.work, build.progress);
+        let mut from = from.to_owned();
+        let (format, size, as_is) = match detect::detect(&from)? {
             Detected::Qcow2(header) => (Format::Qcow2, header.virtual_size, header.is_plain()),
             Detected::Raw(size) => (Format::Raw, size, true),
             Detected::Vmdk(size) => (Format::Vmdk, size, false),
             Detected::Vhdx(size) => (Format::Vhdx, size, false),
-            what @ (Detected::Bundle | Detected::Iso) => {
+            Detected::Foreign(format, size) => (format, size, false),
+            Detected::VmdkDescriptor => {
+                let to = build.unpacked.join(format!("extents-{}", name.map_or("", Name::as_str)));
+                std::fs::create_dir(&to).map_err(io_error::at(&to, "create"))?;
+                let (path, size) = extents::prepare(&read_descriptor(&from)?, &build.files, &to)?;
+                from = path;
+                (Format::Vmdk, size, false)
+            }
+            what @ (Detected::Bundle | Detected::Ovf | Detected::Iso) => {
                 let what = if what == Detected::Iso { "an ISO" } else { "itself a bundle" };
                 return Err(Error::invalid("spec.source", format!("a bundle's disk is {what}"))
                     .hint("a bundle's disk is a qcow2 or a raw file"));
             }
         };
-        if size > self.limits.virtual_size {
-            let message = format!("the virtual size {size} exceeds {}", self.limits.virtual_size);
-            return Err(Error::new(Code::TooLarge, message).at("spec.source"));
-        }
+        self.check_virtual_size(size)?;
+        let from = from.as_path();
         let clean = format != Format::Qcow2 || self.qemu_img.check(from).await? == Check::Clean;
         let file = |format| work.join(record::disk_file(name, format));
         if clean
@@ -128,6 +210,13 @@ impl Importer {
     }
 }
 
+fn read_descriptor(path: &Path) -> Result<Vec<u8>> {
+    file_set::read_descriptor(path)?.ok_or_else(|| {
+        let message = format!("the descriptor is larger than {}", Bytes(descriptor::BYTES_MAX));
+        Error::invalid("spec.source", message).hint("compare the file with the original")
+    })
+}
+
 /// Hard-links a disk into the image; `None` if the format or the file system does not allow it.
 fn link_unconverted(
     from: &Path,
@@ -138,7 +227,7 @@ fn link_unconverted(
     let format = match format {
         Format::Raw => DiskFormat::Raw,
         Format::Qcow2 => DiskFormat::Qcow2,
-        Format::Vmdk | Format::Vhdx => return Ok(None),
+        _ => return Ok(None),
     };
     let to = file(format);
     if std::fs::hard_link(from, &to).is_err() {
@@ -155,7 +244,7 @@ fn link_unconverted(
 }
 
 /// Hard-links an unchanged file into the image, or copies it if hard links are not supported.
-fn keep(from: &Path, to: &Path) -> Result<()> {
+pub(super) fn keep(from: &Path, to: &Path) -> Result<()> {
     let linked = std::fs::hard_link(from, to);
     linked.or_else(|_| std::fs::copy(from, to).map(drop)).map_err(io_error::at(to, "write"))
 }

@@ -5,13 +5,15 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use novacron_model::storage::image::ImageFormat;
+use novacron_model::storage::image::{ImageFormat, descriptor};
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
 
-use super::{iso, vhdx, vmdk};
+use super::compression::Compression;
+use super::{foreign, iso, vhdx, vmdk};
 use crate::io_error;
 use crate::qcow2::{self, Extension, Header};
+use crate::qemu_img::Format;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Detected {
@@ -22,6 +24,12 @@ pub enum Detected {
     Vmdk(Bytes),
     /// Holds the virtual size.
     Vhdx(Bytes),
+    /// A disk of another hypervisor, and its virtual size.
+    Foreign(Format, Bytes),
+    /// A text file that lists the extents of a VMDK disk.
+    VmdkDescriptor,
+    /// An XML file that describes a VM and lists its disks.
+    Ovf,
     /// A CD or DVD.
     Iso,
     /// A tar archive.
@@ -33,7 +41,19 @@ impl Detected {
         match self {
             Self::Qcow2(_) => ImageFormat::Qcow2,
             Self::Raw(_) => ImageFormat::Raw,
-            Self::Vmdk(_) => ImageFormat::Vmdk,
+            Self::Vmdk(_) | Self::VmdkDescriptor => ImageFormat::Vmdk,
+            Self::Foreign(format, _) => match format {
+                Format::Qcow2 => ImageFormat::Qcow2,
+                Format::Raw => ImageFormat::Raw,
+                Format::Vmdk => ImageFormat::Vmdk,
+                Format::Vhdx => ImageFormat::Vhdx,
+                Format::Vhd => ImageFormat::Vhd,
+                Format::Vdi => ImageFormat::Vdi,
+                Format::Qed => ImageFormat::Qed,
+                Format::Qcow => ImageFormat::Qcow,
+                Format::Parallels => ImageFormat::Parallels,
+            },
+            Self::Ovf => ImageFormat::Ova,
             Self::Vhdx(_) => ImageFormat::Vhdx,
             Self::Iso => ImageFormat::Iso,
             Self::Bundle => ImageFormat::Bundle,
@@ -46,26 +66,20 @@ const SNAPSHOTS_MAX: u32 = 100;
 const SECTOR: u64 = 512;
 
 /// Unsupported disk formats: offset, magic, name, QEMU's name.
-const FOREIGN: [(usize, &[u8], &str, &str); 8] = [
+const UNSUPPORTED: [(usize, &[u8], &str, &str); 4] = [
     (0, b"COWD", "VMDK version 3", "vmdk"),
-    (0, b"conectix", "VHD", "vpc"),
-    (0x40, b"\x7f\x10\xda\xbe", "VDI", "vdi"),
-    (0, b"QED\0", "QED", "qed"),
-    (0, b"WithoutFreeSpace", "Parallels", "parallels"),
-    (0, b"WithouFreSpacExt", "Parallels", "parallels"),
     (0, b"LUKS\xba\xbe", "LUKS", "luks"),
     (0, b"Bochs Virtual HD Image", "Bochs", "bochs"),
+    (0, b"#!/bin/sh\n#V2.0 Format", "cloop", "cloop"),
 ];
 
-/// Compressed files: magic, name, the program that unpacks.
-const COMPRESSED: [(&[u8], &str, &str); 7] = [
-    (b"\x1f\x8b", "gzip", "gunzip"),
-    (b"\xfd7zXZ\0", "xz", "unxz"),
-    (b"\x28\xb5\x2f\xfd", "zstd", "unzstd"),
-    (b"BZh", "bzip2", "bunzip2"),
+/// Unsupported compression: magic, name, the program that unpacks.
+const COMPRESSED: [(&[u8], &str, &str); 5] = [
     (b"\x04\x22\x4d\x18", "lz4", "unlz4"),
+    (b"\x89LZO\0", "lzop", "lzop -d"),
     (b"PK\x03\x04", "zip", "unzip"),
     (b"7z\xbc\xaf\x27\x1c", "7-Zip", "7z x"),
+    (b"Rar!\x1a\x07", "RAR", "unrar x"),
 ];
 
 /// Detects the format of a file. An unsupported format is rejected with an error that names it.
@@ -74,6 +88,9 @@ pub fn detect(path: &Path) -> Result<Detected> {
     let length = file.metadata().map_err(io_error::at(path, "read"))?.len();
     let mut head = [0; 512];
     read_at(&file, &mut head, 0).map_err(io_error::at(path, "read"))?;
+    if let Some(format) = foreign::format_of(&head) {
+        return Ok(Detected::Foreign(format, foreign::check(format, &head, &file, length)?));
+    }
     if head.starts_with(&qcow2::MAGIC) {
         return qcow2_image(&file);
     }
@@ -86,7 +103,15 @@ pub fn detect(path: &Path) -> Result<Detected> {
     if head.starts_with(vhdx::MAGIC) {
         return vhdx::check(&file, length).map(Detected::Vhdx);
     }
-    refuse_foreign(&head)?;
+    if descriptor::is_vmdk(&head) {
+        return Ok(Detected::VmdkDescriptor);
+    }
+    let mut text = [0; 4096];
+    read_at(&file, &mut text, 0).map_err(io_error::at(path, "read"))?;
+    if descriptor::is_ovf(&text) {
+        return Ok(Detected::Ovf);
+    }
+    refuse_unsupported(&head)?;
     // The first 32 KiB of an ISO may hold anything, so check it after the other formats.
     if iso::is_iso(&file).map_err(io_error::at(path, "read"))? {
         iso::check(&file, length)?;
@@ -96,8 +121,12 @@ pub fn detect(path: &Path) -> Result<Detected> {
     if length > SECTOR {
         read_at(&file, &mut tail, length - SECTOR).map_err(io_error::at(path, "read"))?;
     }
-    if tail.starts_with(b"conectix") {
-        return Err(foreign("VHD", "vpc"));
+    if foreign::is_vhd_footer(&tail) {
+        let size = foreign::check(Format::Vhd, &tail, &file, length)?;
+        return Ok(Detected::Foreign(Format::Vhd, size));
+    }
+    if tail.starts_with(b"koly") {
+        return Err(unsupported("DMG", "dmg"));
     }
     Ok(Detected::Raw(Bytes(length.next_multiple_of(SECTOR))))
 }
@@ -105,15 +134,11 @@ pub fn detect(path: &Path) -> Result<Detected> {
 /// Whether an image with this first sector will probably be kept unchanged.
 pub fn is_kept_unconverted(head: &[u8; 512]) -> bool {
     let is_converted = head.starts_with(&vmdk::MAGIC) || head.starts_with(vhdx::MAGIC);
-    !is_converted && !head[257..].starts_with(b"ustar")
+    let is_packed = Compression::of(head).is_some() || foreign::format_of(head).is_some();
+    !is_converted && !is_packed && !head[257..].starts_with(b"ustar")
 }
 
 fn qcow2_image(file: &File) -> Result<Detected> {
-    let mut version = [0; 4];
-    read_at(file, &mut version, 4).map_err(|error| Error::internal(error.to_string()))?;
-    if version == 1_u32.to_be_bytes() {
-        return Err(foreign("QCOW version 1", "qcow"));
-    }
     let header = Header::read(file)?;
     for extension in &header.extensions {
         let what = match extension {
@@ -137,14 +162,16 @@ fn qcow2_image(file: &File) -> Result<Detected> {
     Ok(Detected::Qcow2(header))
 }
 
-fn refuse_foreign(head: &[u8; 512]) -> Result<()> {
-    for (at, magic, name, qemu_name) in FOREIGN {
+fn refuse_unsupported(head: &[u8; 512]) -> Result<()> {
+    for (at, magic, name, qemu_name) in UNSUPPORTED {
         if head[at..].starts_with(magic) {
-            return Err(foreign(name, qemu_name));
+            return Err(unsupported(name, qemu_name));
         }
     }
-    if vmdk::is_descriptor(head) {
-        return Err(vmdk::refused("is not a single file: this is its descriptor"));
+    if let Some(compression) = Compression::of(head) {
+        let message = format!("the image is still compressed with {}", compression.name());
+        return Err(Error::invalid("spec.source", message)
+            .hint("only one layer of compression is removed; decompress the file once yourself"));
     }
     for (magic, name, program) in COMPRESSED {
         if head.starts_with(magic) {
@@ -161,7 +188,7 @@ fn refuse_foreign(head: &[u8; 512]) -> Result<()> {
     Ok(())
 }
 
-fn foreign(name: &str, qemu_name: &str) -> Error {
+fn unsupported(name: &str, qemu_name: &str) -> Error {
     Error::invalid("spec.source", format!("the image is a {name} disk, which is not supported"))
         .hint(format!("convert it first: qemu-img convert -f {qemu_name} -O qcow2 OLD NEW"))
 }

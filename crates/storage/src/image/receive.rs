@@ -11,15 +11,17 @@ use futures::stream::BoxStream;
 use novacron_model::storage::checksum::SHA512_DIGITS;
 use novacron_model::task::step as steps;
 use novacron_model::units::Bytes;
-use novacron_model::{Error, Result};
+use novacron_model::{Code, Error, Result};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha512};
 
 use super::checksum::hex;
 use super::fetch::FetchError;
 use super::sink::Sink;
-use super::{Checksum, Progress, SOURCE, Source, boot, fetch, local_file, report};
-use crate::catalogue::cannot_reach;
+use super::{
+    Checksum, Progress, Published, SOURCE, Source, boot, fetch, file_set, local_file, report,
+};
+use crate::catalogue::{both_failed, cannot_reach, fetch_sum};
 use crate::dir::ARRIVED;
 use crate::io_error;
 
@@ -55,14 +57,14 @@ pub async fn receive(
         Source::Url(url) => {
             let mut sink = sink()?;
             fetch::fetch(&url, &mut sink, progress).await.map_err(FetchError::into_error)?;
-            sink.finish().await?
+            let received = sink.finish().await?;
+            let source = staging.join(PART);
+            file_set::download_referenced((&url, &source), staging, limit, progress).await?;
+            received
         }
         Source::Published(published) => {
-            let mut sink = sink()?;
-            let fetched = fetch::fetch(&published.url, &mut sink, progress).await;
-            fetched.map_err(|failure| unreached(&published.name, failure))?;
-            let received = sink.finish().await?;
-            check_published(&staging.join(PART), &received, published.sum).await?;
+            let (received, sum) = download_published(staging, published, limit, progress).await?;
+            check_published(&staging.join(PART), &received, sum).await?;
             received
         }
         Source::Upload { length, content } => {
@@ -74,6 +76,36 @@ pub async fn receive(
     };
     accept(staging, &received, sha256).await?;
     Ok(received)
+}
+
+/// Downloads a catalogue image from its URL or else its fallback URL. Returns it with the checksum
+/// that it must have.
+async fn download_published(
+    staging: &Path,
+    Published { name, url, sum, fallback }: Published,
+    limit: Bytes,
+    progress: Progress<'_>,
+) -> Result<(ReceivedSource, Checksum)> {
+    let mut sink = Sink::create(&staging.join(PART), limit)?;
+    let Err(failure) = fetch::fetch(&url, &mut sink, progress).await else {
+        return Ok((sink.finish().await?, sum));
+    };
+    let error = unreached(&name, failure);
+    // Another server cannot help with a full disk or an oversized image.
+    let Some(fallback) = fallback.filter(|_| error.code == Code::Unavailable) else {
+        return Err(error);
+    };
+    let second_attempt = async {
+        let sum = match &fallback.sums {
+            Some(sums) => fetch_sum(&name, &fallback.url, sums).await?,
+            None => sum,
+        };
+        sink.restart().await?;
+        let fetched = fetch::fetch(&fallback.url, &mut sink, progress).await;
+        fetched.map_err(|failure| unreached(&name, failure))?;
+        Ok::<_, Error>((sink.finish().await?, sum))
+    };
+    second_attempt.await.map_err(|other| both_failed(error, &other))
 }
 
 fn unreached(name: &str, failure: FetchError) -> Error {

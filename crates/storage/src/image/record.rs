@@ -87,6 +87,9 @@ pub struct Record {
     kind: ImageKind,
     #[serde(default)]
     source: Option<ImageFormat>,
+    /// Replaces `source` for formats that older nodes, which receive copies, cannot read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    newer_source: Option<ImageFormat>,
     pub sha256: String,
     size: Bytes,
     virtual_size: Bytes,
@@ -140,6 +143,7 @@ impl Record {
             format: FORMAT,
             kind: ImageKind::Disk,
             source: None,
+            newer_source: None,
             sha256: received.sha256.clone(),
             size: received.size,
             virtual_size: Bytes(0),
@@ -153,7 +157,11 @@ impl Record {
     }
 
     pub fn set_format(&mut self, source: ImageFormat) {
-        self.source = Some(source);
+        if source.predates_version_4() {
+            self.source = Some(source);
+        } else {
+            self.newer_source = Some(source);
+        }
     }
 
     /// Records the disks in bundle order. By default, volumes are backed by the first.
@@ -205,7 +213,7 @@ impl Record {
         };
         ImageFiles {
             kind: self.kind,
-            format: self.source,
+            format: self.source.or(self.newer_source),
             stored: Bytes(0),
             sha256: self.sha256,
             size: self.size,

@@ -31,27 +31,24 @@ const FOOTER_MARKER: u32 = 3;
 
 const CONVERT_HINT: &str = "make a standalone image: qemu-img convert -f vmdk -O qcow2 OLD NEW";
 
-/// Whether `head` starts a descriptor file, which lists the files of a disk. Comments and empty
-/// lines may come first, as in QEMU's `vmdk_probe`.
-pub fn is_descriptor(head: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(head);
-    let mut lines = text.lines().map(str::trim);
-    let first = lines.clone().find(|line| !line.is_empty() && !line.starts_with('#'));
-    first.is_some_and(|line| line.to_ascii_lowercase().starts_with("version="))
-        || lines.any(|line| line.to_ascii_lowercase().starts_with("# disk descriptorfile"))
-}
-
 /// Returns the virtual size. Rejects disks that reference other files or are inconsistent. `length`
 /// is the file size.
 pub fn check(file: &File, length: u64) -> Result<Bytes> {
     let header = Header::read(file, 0)?;
     header.check_descriptor_place(length)?;
-    // With a zero capacity, QEMU would open the files that the descriptor names.
+    let size = check_extent(file, length)?;
+    check_descriptor(file, &header)?;
+    Ok(size)
+}
+
+/// Validates the header and tables of a sparse extent, and returns its capacity.
+pub fn check_extent(file: &File, length: u64) -> Result<Bytes> {
+    let header = Header::read(file, 0)?;
+    // With a zero capacity, QEMU would open the files that an embedded descriptor names.
     header.check(length)?;
     let used = if header.directory == AT_END { footer(file, length)? } else { header };
     used.check(length)?;
     used.check_tables(length)?;
-    check_descriptor(file, &header)?;
     used.capacity
         .checked_mul(SECTOR)
         .map(Bytes)
@@ -82,7 +79,11 @@ impl Header {
         let mut bytes = [0; 79];
         read_at(file, &mut bytes, at).map_err(|error| io_error::unreadable(&error))?;
         if bytes[..4] != MAGIC {
-            return Err(damaged_header("it has no footer"));
+            return Err(damaged_header(if at == 0 {
+                "it is not sparse"
+            } else {
+                "it has no footer"
+            }));
         }
         let u32 = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|n| bytes[at + n]));
         let u64 = |at: usize| u64::from(u32(at)) | u64::from(u32(at + 4)) << 32;
@@ -246,10 +247,11 @@ impl Descriptor {
 }
 
 fn one_part() -> Error {
-    Error::invalid("spec.source", "the image is one part of a VMDK disk").hint(CONVERT_HINT)
+    Error::invalid("spec.source", "the image is one part of a VMDK disk")
+        .hint("import the descriptor, which is the small .vmdk file that lists the parts")
 }
 
-pub fn refused(what: &str) -> Error {
+fn refused(what: &str) -> Error {
     Error::invalid("spec.source", format!("the VMDK disk {what}")).hint(CONVERT_HINT)
 }
 

@@ -78,7 +78,8 @@ async fn unreachable_publisher_error_suggests_file_import() {
     assert!(listed.message.contains("127.0.0.1"), "{listed}");
     // The checksum is known, but the image is unreachable.
     let (name, sum) = ("a/1".to_owned(), Checksum::Sha256(sha256(b"")));
-    let source = Source::Published(Published { name, url: format!("{nowhere}/x"), sum });
+    let source =
+        Source::Published(Published { name, url: format!("{nowhere}/x"), sum, fallback: None });
     let failed = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await;
     assert_unreachable(failed.unwrap_err());
     assert_untouched(&fixture);
@@ -94,4 +95,25 @@ async fn catalogue_is_read_from_mirror() {
     let mirror = Catalogue::at(&web.url("/image"));
     assert_eq!(mirror.entries().await.unwrap()[0].name, "a/1");
     assert_eq!(mirror.resolve("a/1").await.unwrap().sum, Checksum::Sha256(sha256(b"")));
+}
+
+#[tokio::test]
+async fn an_archived_release_comes_from_the_fallback_url() {
+    let fixture = fixture().await;
+    let (archive, sum) = (Web::start(State::new(noise(8192))).await, sha256(&noise(8192)));
+    let sums = Web::start(State::new(format!("{sum}  image\n").into_bytes())).await;
+    let (gone, sums) = (archive.url("/gone"), sums.url("/image"));
+    let path = fixture.dir.path().join("catalogue.toml");
+    // First the checksum file is gone too; then only the image is.
+    for checksum in
+        [format!("sums = '{gone}'\nfallback_sums = '{sums}'"), format!("sha256 = '{sum}'")]
+    {
+        let urls = format!("url = '{gone}'\nfallback_url = '{}'", archive.url("/image"));
+        let text = format!("format = 1\n[[image]]\nname = 'a/1'\n{urls}\n{checksum}\n");
+        std::fs::write(&path, text).unwrap();
+        let published = Catalogue::at(path.to_str().unwrap()).resolve("a/1").await.unwrap();
+        let source = Source::Published(published);
+        let files = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await.unwrap();
+        assert!(content(&fixture, &files) == noise(8192));
+    }
 }

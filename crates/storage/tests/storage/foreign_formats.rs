@@ -1,4 +1,4 @@
-//! VMDK and VHDX import: valid disks become qcow2; invalid ones and those that reference other
+//! Disks of other hypervisors: valid ones become qcow2; invalid ones and those that reference other
 //! files are rejected.
 
 use std::fs;
@@ -14,13 +14,13 @@ use crate::image::{content, importer, quiet, upload};
 use crate::tool::{fixture, info, noise, qemu_img};
 
 /// 3 MiB: noise, a hole, noise.
-fn disk() -> Vec<u8> {
+pub fn disk() -> Vec<u8> {
     let mut disk = noise(3 << 20);
     disk[1 << 20..2 << 20].fill(0);
     disk
 }
 
-fn made(dir: &Path, format: &str, options: &str) -> Vec<u8> {
+pub fn made(dir: &Path, format: &str, options: &str) -> Vec<u8> {
     let (raw, to) = (dir.join("raw"), dir.join("disk.made"));
     fs::write(&raw, disk()).unwrap();
     let paths = [raw.to_str().unwrap(), to.to_str().unwrap()];
@@ -234,4 +234,49 @@ fn made_empty(dir: &Path, format: &str, options: &str, size: &str) -> Vec<u8> {
     let _ = fs::remove_file(&path);
     qemu_img(&["create", "-q", "-f", format, "-o", options, path.to_str().unwrap(), size]);
     fs::read(path).unwrap()
+}
+
+#[tokio::test]
+async fn vhd_vdi_qed_qcow_and_parallels_disks_become_qcow2() {
+    let fixture = fixture().await;
+    for (driver, options, format) in [
+        ("vpc", "subformat=dynamic,force_size=on", ImageFormat::Vhd),
+        ("vpc", "subformat=fixed,force_size=on", ImageFormat::Vhd),
+        ("vdi", "static=off", ImageFormat::Vdi),
+        ("vdi", "static=on", ImageFormat::Vdi),
+        ("qed", "cluster_size=64k", ImageFormat::Qed),
+        ("qcow", "encryption=off", ImageFormat::Qcow),
+        ("parallels", "cluster_size=1M", ImageFormat::Parallels),
+    ] {
+        let file = made(fixture.dir.path(), driver, options);
+        let files = importer(&fixture).import(Uuid::now_v7(), upload(file), None, &quiet).await;
+        let files = files.unwrap_or_else(|error| panic!("{driver} {options}: {error}"));
+        assert_eq!((files.format, files.virtual_size), (Some(format), Bytes::mib(3)));
+        assert!(content(&fixture, &files) == disk(), "{driver} {options}");
+    }
+}
+
+#[tokio::test]
+async fn truncated_and_dependent_disks_of_other_hypervisors_are_refused() {
+    let fixture = fixture().await;
+    for (driver, options, parent_at, parent) in [
+        ("vpc", "subformat=dynamic", 63, 4),
+        ("vdi", "static=off", 0x4c, 4),
+        ("qed", "cluster_size=64k", 16, 1),
+        ("qcow", "encryption=off", 15, 48),
+    ] {
+        let mut file = made(fixture.dir.path(), driver, options);
+        file[parent_at] = parent;
+        assert_refused(&fixture, file, "disk names a").await;
+    }
+    for (driver, options) in [
+        ("vpc", "subformat=dynamic"),
+        ("vdi", "static=off"),
+        ("qed", "cluster_size=64k"),
+        ("parallels", "cluster_size=1M"),
+    ] {
+        let mut file = made(fixture.dir.path(), driver, options);
+        file.truncate(3 << 19);
+        assert!(refusal(&fixture, file).await.hint.unwrap().contains("original"), "{driver}");
+    }
 }

@@ -65,19 +65,10 @@ async fn encrypted_images_are_refused() {
 #[tokio::test]
 async fn unsupported_formats_are_rejected_with_conversion_hint() {
     let fixture = fixture().await;
-    let dir = fixture.dir.path();
-    for (format, options, name) in [
-        ("vpc", "subformat=dynamic", "VHD"),
-        ("vpc", "subformat=fixed", "VHD"),
-        ("vdi", "preallocation=off", "VDI"),
-        ("qed", "cluster_size=64k", "QED"),
-        ("qcow", "encryption=off", "QCOW"),
-    ] {
-        let image = made(dir, &["create", "-f", format, "-o", options], &["1M"]);
-        let error = refusal(&fixture, image).await;
-        assert!(error.message.contains(name), "{format}: {error}");
-        assert!(error.hint.unwrap().contains(&format!("qemu-img convert -f {format} ")));
-    }
+    let error = refusal(&fixture, b"Bochs Virtual HD Image".to_vec()).await;
+    assert!(error.hint.unwrap().contains("qemu-img convert -f bochs "));
+    assert_refused(&fixture, [&[1; 512][..], b"koly", &[0; 508]].concat(), "DMG").await;
+    assert_refused(&fixture, b"PK\x03\x04rest".to_vec(), "zip").await;
     assert_refused(&fixture, b"\x1f\x8b\x08\0rest".to_vec(), "gzip").await;
     assert_refused(&fixture, b"\xfd7zXZ\0rest".to_vec(), "xz").await;
     assert_refused(&fixture, b"\n<!DOCTYPE html><html>".to_vec(), "web page").await;

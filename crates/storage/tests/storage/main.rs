@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test panics on an unexpected error")]
 
+mod archives;
 mod catalogue;
 mod cloud_init;
 mod copies;

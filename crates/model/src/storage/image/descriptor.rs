@@ -1,0 +1,192 @@
+//! Text files that describe a disk or VM whose data is in other files: VMDK descriptors and OVF
+//! descriptors. Clients and nodes use the same rules to find those files, which must be in the
+//! descriptor's own directory.
+
+use crate::error::{Error, Result};
+
+/// The maximum size of a descriptor in bytes.
+pub const BYTES_MAX: u64 = 4 << 20;
+/// The maximum number of files of one image. A split 2 TiB disk has 1025 extents.
+pub const FILES_MAX: usize = 4096;
+
+const FLATTEN_HINT: &str = "make a standalone image: qemu-img convert -f vmdk -O qcow2 OLD NEW";
+
+/// A range of a VMDK disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Extent {
+    /// The length in sectors of 512 bytes.
+    pub sectors: u64,
+    pub data: ExtentData,
+}
+
+/// Where an extent's content is stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ExtentData {
+    /// Raw data that starts at sector `offset` of the file.
+    Flat {
+        file: String,
+        offset: u64,
+    },
+    Sparse {
+        file: String,
+    },
+    Zero,
+}
+
+/// Whether `head` starts a VMDK descriptor. Comments and empty lines may come first, as in QEMU's
+/// `vmdk_probe`.
+pub fn is_vmdk(head: &[u8]) -> bool {
+    let text = text_of(head);
+    let mut lines = text.lines().map(str::trim);
+    let first = lines.clone().find(|line| !line.is_empty() && !line.starts_with('#'));
+    first.is_some_and(|line| line.to_ascii_lowercase().starts_with("version="))
+        || lines.any(|line| line.to_ascii_lowercase().starts_with("# disk descriptorfile"))
+}
+
+/// Whether `head` starts an OVF descriptor.
+pub fn is_ovf(head: &[u8]) -> bool {
+    let text = text_of(head);
+    text.trim_start().starts_with('<') && (text.contains("<Envelope") || text.contains(":Envelope"))
+}
+
+/// The text of a descriptor, without a byte order mark and the zeros that pad it to a sector.
+pub fn text_of(bytes: &[u8]) -> String {
+    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+    String::from_utf8_lossy(bytes.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned()
+}
+
+/// The distinct files that a descriptor references; none if `content` is not a descriptor.
+pub fn referenced_files(content: &[u8]) -> Result<Vec<String>> {
+    let head = &content[..content.len().min(4096)];
+    let mut files = if is_vmdk(head) {
+        let file_of = |extent: Extent| match extent.data {
+            ExtentData::Flat { file, .. } | ExtentData::Sparse { file } => Some(file),
+            ExtentData::Zero => None,
+        };
+        vmdk_extents(content)?.into_iter().filter_map(file_of).collect()
+    } else if is_ovf(head) {
+        ovf_files(&text_of(content))?
+    } else {
+        Vec::new()
+    };
+    files.sort();
+    files.dedup();
+    Ok(files)
+}
+
+/// Parses the extents of a VMDK descriptor. Rejects a disk that has a parent or maps a device.
+pub fn vmdk_extents(content: &[u8]) -> Result<Vec<Extent>> {
+    let mut extents = Vec::new();
+    for line in text_of(content).lines().map(str::trim) {
+        let lower = line.to_ascii_lowercase();
+        if matches!(lower.split_whitespace().next(), Some("rw" | "rdonly" | "noaccess")) {
+            extents.push(parse_extent(line)?);
+        } else if let Some((key, value)) = lower.split_once('=') {
+            let (key, value) = (key.trim(), value.trim().trim_matches('"'));
+            if key == "parentfilenamehint" || key == "parentcid" && value != "ffffffff" {
+                return Err(refused("names a parent disk, so it is only a snapshot"));
+            }
+        }
+    }
+    if !(1..=FILES_MAX).contains(&extents.len()) {
+        return Err(refused(&format!("has {} extents", extents.len())));
+    }
+    Ok(extents)
+}
+
+/// Parses `ACCESS SECTORS TYPE ["FILE" [OFFSET]]`.
+fn parse_extent(line: &str) -> Result<Extent> {
+    let invalid = || refused(&format!("has an invalid extent: {}", printable(line)));
+    let mut parts = line.splitn(3, '"');
+    let mut fields = parts.next().unwrap_or_default().split_whitespace().skip(1);
+    let sectors = fields.next().and_then(|text| text.parse().ok()).filter(|sectors| *sectors > 0);
+    let sectors: u64 = sectors.ok_or_else(invalid)?;
+    let kind = fields.next().ok_or_else(invalid)?.to_ascii_uppercase();
+    if kind == "ZERO" {
+        return Ok(Extent { sectors, data: ExtentData::Zero });
+    }
+    let file = sibling_name(parts.next().ok_or_else(invalid)?)?;
+    let offset = parts.next().ok_or_else(invalid)?.split_whitespace().next();
+    let offset = offset.map_or(Ok(0), str::parse::<u64>).map_err(|_| invalid())?;
+    let data = match kind.as_str() {
+        "FLAT" | "VMFS" => ExtentData::Flat { file, offset },
+        "SPARSE" => ExtentData::Sparse { file },
+        _ => return Err(refused(&format!("has an extent of type {}", printable(&kind)))),
+    };
+    Ok(Extent { sectors, data })
+}
+
+/// The `href` attributes in the `References` element.
+fn ovf_files(text: &str) -> Result<Vec<String>> {
+    let references = text.split("References>").nth(1).unwrap_or_default();
+    let mut files = Vec::new();
+    for rest in references.split("href=").skip(1).take(FILES_MAX) {
+        let Some(quote) = rest.chars().next().filter(|c| matches!(c, '"' | '\'')) else { continue };
+        let href = rest.split(quote).nth(1).unwrap_or_default();
+        let href = href.replace("&apos;", "'").replace("&quot;", "\"").replace("&amp;", "&");
+        files.push(sibling_name(&href)?);
+    }
+    Ok(files)
+}
+
+/// Checks that a reference names a file in the descriptor's own directory, and returns that name.
+pub fn sibling_name(reference: &str) -> Result<String> {
+    let name = reference.strip_prefix("./").unwrap_or(reference);
+    let is_plain = !name.contains(['/', '\\']) && !name.contains(char::is_control);
+    if is_plain && name.len() <= 255 && !matches!(name, "" | "." | "..") {
+        return Ok(name.to_owned());
+    }
+    let message =
+        format!("the descriptor names \"{}\", which is outside its directory", printable(name));
+    Err(Error::invalid("spec.source", message)
+        .hint("put the file next to the descriptor, and name it there without a directory"))
+}
+
+/// Shortens untrusted text for an error message.
+pub fn printable(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(100).collect()
+}
+
+fn refused(what: &str) -> Error {
+    Error::invalid("spec.source", format!("the VMDK disk {what}")).hint(FLATTEN_HINT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn files(lines: &str) -> Result<Vec<String>> {
+        referenced_files(format!("\u{feff}# Disk DescriptorFile\r\n{lines}\r\n\0\0").as_bytes())
+    }
+
+    #[test]
+    fn extents_name_the_files_of_a_disk() {
+        let lines = "parentCID=ffffffff\nRW 8 VMFS \"my disk, é-flat.vmdk\"\nRW 8 ZERO\n\
+                     RDONLY  8  SPARSE \"./a.vmdk\"\nRW 8 FLAT \"my disk, é-flat.vmdk\" 8";
+        assert_eq!(files(lines).unwrap(), ["a.vmdk", "my disk, é-flat.vmdk"]);
+        assert!(referenced_files(b"QFI\xfb").unwrap().is_empty());
+    }
+
+    #[test]
+    fn parents_devices_and_other_directories_are_rejected() {
+        for (lines, expected) in [
+            ("RW 8 FLAT \"/srv/disk\" 0", "outside its directory"),
+            ("RW 8 FLAT \"../disk\" 0", "outside its directory"),
+            ("RW 8 FLAT \"..\" 0", "outside its directory"),
+            ("RW 8 VMFSRDM \"a\"", "type VMFSRDM"),
+            ("parentCID=12345678\nRW 8 SPARSE \"a\"", "parent disk"),
+            ("RW many FLAT \"a\" 0", "invalid extent"),
+            ("version=1", "has 0 extents"),
+        ] {
+            let error = files(lines).unwrap_err();
+            assert!(error.message.contains(expected), "{lines}: {error}");
+        }
+    }
+
+    #[test]
+    fn an_ovf_descriptor_lists_its_files() {
+        let ovf = "<?xml version='1.0'?><ovf:Envelope><ovf:References><File ovf:href='b&amp;c'/>\
+                   <File ovf:href=\"a.vmdk\"/></ovf:References><a href='http://x/y'/>";
+        assert_eq!(referenced_files(ovf.as_bytes()).unwrap(), ["a.vmdk", "b&c"]);
+    }
+}

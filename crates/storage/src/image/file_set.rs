@@ -1,0 +1,150 @@
+//! Images that consist of several files: finds the main file of an archive, resolves the references
+//! of descriptors, and downloads the files that a descriptor at a URL references.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use novacron_model::storage::image::descriptor::{self, FILES_MAX, printable};
+use novacron_model::units::Bytes;
+use novacron_model::{Error, Result};
+use reqwest::Url;
+
+use super::archive::Files;
+use super::compression::Compression;
+use super::fetch::{self, FetchError};
+use super::sink::Sink;
+use super::{Progress, detect};
+use crate::io_error;
+
+/// The subdirectory of the staging directory for the files that a downloaded descriptor references.
+const REFERENCED: &str = "referenced";
+const DISK_EXTENSIONS: [&str; 11] =
+    ["raw", "img", "qcow2", "qcow", "vmdk", "vhd", "vhdx", "vdi", "qed", "hds", "iso"];
+
+/// The files that a descriptor may reference.
+#[derive(Debug, Default)]
+pub struct FileSet {
+    files: Files,
+    /// The descriptor's directory in the archive, with a trailing slash, or empty.
+    directory: String,
+}
+
+impl FileSet {
+    /// The main file of an archive and the files around it. The main file is the only OVF
+    /// descriptor, or else the only VMDK descriptor, or else the only disk.
+    pub fn of_archive(mut files: Files) -> Result<(PathBuf, Self)> {
+        // macOS stores the attributes of `NAME` in `._NAME`.
+        files.retain(|name, _| !name.rsplit('/').next().is_some_and(|file| file.starts_with("._")));
+        let mut ranked = Vec::new();
+        for (name, path) in &files {
+            ranked.extend(rank(name, path)?.map(|rank| (rank, name.as_str())));
+        }
+        let best = ranked.iter().map(|(rank, _)| *rank).min();
+        ranked.retain(|(rank, _)| Some(*rank) == best);
+        let names: Vec<&str> = ranked.into_iter().map(|(_, name)| name).collect();
+        let [name] = names.as_slice() else {
+            let message = if names.is_empty() {
+                "the archive contains no disk image".to_owned()
+            } else {
+                format!("the archive contains several disks: {}", printable(&names.join(", ")))
+            };
+            return Err(Error::invalid("spec.source", message)
+                .hint("import one disk, an OVA, or a bundle with image.toml: see docs/images.md"));
+        };
+        let directory = name.rfind('/').map_or("", |slash| &name[..=slash]).to_owned();
+        let main = files[*name].clone();
+        Ok((main, Self { files, directory }))
+    }
+
+    /// The files that [`download_referenced`] stored, if any.
+    pub fn downloaded(staging: &Path) -> Self {
+        let entries = std::fs::read_dir(staging.join(REFERENCED)).into_iter().flatten().flatten();
+        let files = entries.map(|entry| (entry.file_name().to_string_lossy().into(), entry.path()));
+        Self { files: files.collect(), directory: String::new() }
+    }
+
+    /// The file that a descriptor references by `name`.
+    pub fn resolve(&self, name: &str) -> Result<&Path> {
+        let name = descriptor::sibling_name(name)?;
+        let found = self.files.get(&format!("{}{name}", self.directory));
+        found.map(PathBuf::as_path).ok_or_else(|| {
+            let message = format!("the file \"{name}\", which its descriptor names, is missing");
+            Error::invalid("spec.source", message).hint(
+                "import the descriptor by its path or URL, or upload it together with its files",
+            )
+        })
+    }
+}
+
+/// How well a file qualifies as the main file of its archive; lower is better.
+fn rank(name: &str, path: &Path) -> Result<Option<u8>> {
+    let mut head = [0; 4096];
+    let read = File::open(path).and_then(|file| detect::read_at(&file, &mut head, 0));
+    read.map_err(io_error::at(path, "read"))?;
+    let name = name.to_ascii_lowercase();
+    let mut extensions = name.rsplit('.').skip(usize::from(Compression::of(&head).is_some()));
+    let extension = extensions.next().unwrap_or_default();
+    let is_bootable = head[510..512] == [0x55, 0xaa];
+    let has_magic = head.starts_with(&crate::qcow2::MAGIC) || head.starts_with(&super::vmdk::MAGIC);
+    Ok(match extension {
+        _ if descriptor::is_ovf(&head) => Some(0),
+        "vmdk" if descriptor::is_vmdk(&head) => Some(1),
+        "iso" => Some(3),
+        _ => (has_magic || is_bootable || DISK_EXTENSIONS.contains(&extension)).then_some(2),
+    })
+}
+
+/// Reads a file that may be a descriptor; `None` if it is too large to be one.
+pub fn read_descriptor(path: &Path) -> Result<Option<Vec<u8>>> {
+    let mut file = File::open(path).map_err(io_error::at(path, "read"))?;
+    if file.metadata().map_err(io_error::at(path, "read"))?.len() > descriptor::BYTES_MAX {
+        return Ok(None);
+    }
+    let mut content = Vec::new();
+    file.read_to_end(&mut content).map_err(io_error::at(path, "read"))?;
+    Ok(Some(content))
+}
+
+/// If `source`, downloaded from `url`, is a descriptor, downloads the files that it references from
+/// the same directory of the same server. Together they may have `limit` bytes.
+pub async fn download_referenced(
+    (url, source): (&str, &Path),
+    staging: &Path,
+    mut limit: Bytes,
+    progress: Progress<'_>,
+) -> Result<()> {
+    let references =
+        |path: &Path| descriptor::referenced_files(&read_descriptor(path)?.unwrap_or_default());
+    let (mut names, mut done) = (references(source)?, 0);
+    if names.is_empty() {
+        return Ok(());
+    }
+    let directory = staging.join(REFERENCED);
+    std::fs::create_dir(&directory).map_err(io_error::at(&directory, "create"))?;
+    while let Some(name) = names.get(done).filter(|_| done < FILES_MAX).cloned() {
+        let path = directory.join(&name);
+        let mut sink = Sink::create(&path, limit)?;
+        let fetched = fetch::fetch(sibling_url(url, &name)?.as_str(), &mut sink, progress).await;
+        fetched.map_err(FetchError::into_error).map_err(|mut error| {
+            error.message = format!("\"{name}\", which the descriptor names: {}", error.message);
+            error
+        })?;
+        limit = Bytes(limit.0.saturating_sub(sink.finish().await?.size.0));
+        // The disk of an OVF descriptor may be a VMDK descriptor.
+        let mut more = references(&path)?;
+        more.retain(|name| !names.contains(name));
+        names.extend(more);
+        done += 1;
+    }
+    let synced = File::open(&directory).and_then(|directory| directory.sync_all());
+    synced.map_err(io_error::at(&directory, "write"))
+}
+
+/// Replaces the last path segment of `url`. The query stays, because it may authorize the request.
+fn sibling_url(url: &str, name: &str) -> Result<Url> {
+    let invalid = || Error::invalid("spec.source.url", "the image's URL has no path");
+    let mut url = Url::parse(url).map_err(|_| invalid())?;
+    url.path_segments_mut().map_err(|()| invalid())?.pop().push(name);
+    Ok(url)
+}

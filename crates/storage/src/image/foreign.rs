@@ -1,0 +1,156 @@
+//! Validates the headers of VHD, VDI, QED, QCOW version 1 and Parallels disks before `qemu-img`
+//! converts them. A disk must be standalone, and long enough for the blocks that it has allocated:
+//! QEMU would read the missing ones as zeros.
+
+use std::fs::File;
+
+use novacron_model::units::Bytes;
+use novacron_model::{Error, Result};
+
+use super::detect::read_at;
+use crate::io_error;
+use crate::qemu_img::Format;
+
+const SECTOR: u64 = 512;
+const VHD_MAGIC: &[u8] = b"conectix";
+const VDI_MAGIC: &[u8] = b"\x7f\x10\xda\xbe";
+/// The maximum size of a Parallels block table in bytes.
+const TABLE_MAX: u64 = 256 << 20;
+
+type Sector = [u8; 512];
+
+/// The format that a disk's first sector identifies.
+pub fn format_of(head: &Sector) -> Option<Format> {
+    let magics: [(usize, &[u8], Format); 6] = [
+        (0, VHD_MAGIC, Format::Vhd),
+        (0x40, VDI_MAGIC, Format::Vdi),
+        (0, b"QED\0", Format::Qed),
+        (0, b"QFI\xfb\0\0\0\x01", Format::Qcow),
+        (0, b"WithoutFreeSpace", Format::Parallels),
+        (0, b"WithouFreSpacExt", Format::Parallels),
+    ];
+    magics.iter().find(|(at, magic, _)| head[*at..].starts_with(magic)).map(|found| found.2)
+}
+
+/// Whether the last sector of a file is the footer of a VHD.
+pub fn is_vhd_footer(tail: &Sector) -> bool {
+    tail.starts_with(VHD_MAGIC)
+}
+
+/// Returns the virtual size. `header` is the first sector, or the footer of a fixed VHD. `length` is
+/// the file size.
+pub fn check(format: Format, header: &Sector, file: &File, length: u64) -> Result<Bytes> {
+    let disk = Header { format, bytes: header, length };
+    let size = match format {
+        Format::Vhd => disk.vhd(file)?,
+        Format::Vdi => disk.vdi()?,
+        Format::Qed => disk.qed()?,
+        Format::Qcow => disk.qcow()?,
+        Format::Parallels => disk.parallels(file)?,
+        Format::Qcow2 | Format::Raw | Format::Vmdk | Format::Vhdx => {
+            return Err(Error::internal(format!("{format:?} has its own header check")));
+        }
+    };
+    let size = size.checked_next_multiple_of(SECTOR).filter(|size| *size > 0);
+    size.map(Bytes).ok_or_else(|| disk.damaged("its size is impossible"))
+}
+
+struct Header<'a> {
+    format: Format,
+    bytes: &'a Sector,
+    length: u64,
+}
+
+impl Header<'_> {
+    fn vhd(&self, file: &File) -> Result<u64> {
+        let size = self.big_endian(48, 8);
+        match self.big_endian(60, 4) {
+            // Fixed: the data, then the footer.
+            2 => self.require_length(size.saturating_add(SECTOR))?,
+            // Dynamic: the footer is repeated at the end of the file.
+            3 => {
+                let mut tail = [0; 512];
+                let read = read_at(file, &mut tail, self.length.saturating_sub(SECTOR));
+                read.map_err(|error| io_error::unreadable(&error))?;
+                self.require_length(4 * SECTOR)?;
+                if !is_vhd_footer(&tail) {
+                    return Err(self.damaged("it is truncated"));
+                }
+            }
+            4 => return Err(self.not_standalone("names a parent disk")),
+            _ => return Err(self.damaged("its type is unknown")),
+        }
+        Ok(size)
+    }
+
+    fn vdi(&self) -> Result<u64> {
+        let (link, parent) = (&self.bytes[0x1a8..0x1b8], &self.bytes[0x1b8..0x1c8]);
+        let is_base = matches!(self.little_endian(0x4c, 4), 1 | 2);
+        if !is_base || link != [0; 16] || parent != [0; 16] {
+            return Err(self.not_standalone("names a parent disk"));
+        }
+        let (data, block) = (self.little_endian(0x158, 4), self.little_endian(0x178, 4));
+        self.require_length(data.saturating_add(block * self.little_endian(0x184, 4)))?;
+        Ok(self.little_endian(0x170, 8))
+    }
+
+    fn qed(&self) -> Result<u64> {
+        if self.little_endian(16, 8) & 1 != 0 {
+            return Err(self.not_standalone("names a backing file"));
+        }
+        Ok(self.little_endian(48, 8))
+    }
+
+    fn qcow(&self) -> Result<u64> {
+        if self.big_endian(8, 8) != 0 || self.big_endian(16, 4) != 0 {
+            return Err(self.not_standalone("names a backing file"));
+        }
+        if self.big_endian(36, 4) != 0 {
+            return Err(self.not_standalone("is encrypted"));
+        }
+        Ok(self.big_endian(24, 8))
+    }
+
+    fn parallels(&self, file: &File) -> Result<u64> {
+        // The newer variant counts offsets in clusters and has a 64-bit size.
+        let is_extended = self.bytes.starts_with(b"WithouFreSpacExt");
+        let (cluster, table_size) = (self.little_endian(28, 4), self.little_endian(32, 4) * 4);
+        self.require_length(64 + table_size)?;
+        let size = usize::try_from(table_size).ok().filter(|_| table_size <= TABLE_MAX);
+        let mut table = vec![0; size.ok_or_else(|| self.damaged("its table is too large"))?];
+        read_at(file, &mut table, 64).map_err(|error| io_error::unreadable(&error))?;
+        let offsets = table.as_chunks::<4>().0.iter().map(|entry| u32::from_le_bytes(*entry));
+        if let Some(last) = offsets.max().filter(|last| *last > 0) {
+            let start = u64::from(last) * if is_extended { cluster } else { 1 };
+            self.require_length(start.saturating_add(cluster).saturating_mul(SECTOR))?;
+        }
+        Ok(self.little_endian(36, if is_extended { 8 } else { 4 }).saturating_mul(SECTOR))
+    }
+
+    fn big_endian(&self, at: usize, size: usize) -> u64 {
+        self.bytes[at..at + size].iter().fold(0, |value, byte| (value << 8) | u64::from(*byte))
+    }
+
+    fn little_endian(&self, at: usize, size: usize) -> u64 {
+        let bytes = self.bytes[at..at + size].iter().rev();
+        bytes.fold(0, |value, byte| (value << 8) | u64::from(*byte))
+    }
+
+    fn require_length(&self, needed: u64) -> Result<()> {
+        if self.length < needed { Err(self.damaged("it is truncated")) } else { Ok(()) }
+    }
+
+    fn name(&self) -> String {
+        format!("{:?}", self.format).to_ascii_uppercase()
+    }
+
+    fn damaged(&self, what: &str) -> Error {
+        Error::invalid("spec.source", format!("the {} disk is damaged: {what}", self.name()))
+            .hint("compare the file with the original")
+    }
+
+    fn not_standalone(&self, what: &str) -> Error {
+        Error::invalid("spec.source", format!("the {} disk {what}", self.name()))
+            .hint("clone or export it as a standalone disk with the hypervisor that made it")
+    }
+}
