@@ -38,13 +38,16 @@ pub(super) fn sockets() -> Result<(OwnedFd, OwnedFd)> {
 /// `remote` and writes its errors to `log`.
 pub(super) fn start(state: &Path, remote: &OwnedFd, log: fs::File) -> Result<()> {
     let remote_fd = remote.as_raw_fd();
+    // swtpm's options cannot escape a comma, so such a directory becomes its working directory.
+    let (working_directory, state) =
+        if has_comma(state) { (state, Path::new(".")) } else { (Path::new("/"), state) };
     let state = state.display();
     let mut command = Command::new(PROGRAM);
     command
         .args(["socket", "--tpm2", "--terminate"])
         .args(["--tpmstate", &format!("dir={state},mode=0600")])
         .args(["--ctrl", &format!("type=unixio,clientfd={remote_fd}")])
-        .current_dir("/")
+        .current_dir(working_directory)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(log);
@@ -116,15 +119,23 @@ pub(super) async fn stop(state: &Path) -> Result<()> {
 /// The swtpm processes that use this state directory; at most one is expected.
 pub(super) fn processes(state: &Path) -> Vec<u32> {
     let wanted = format!("dir={},", state.display());
+    let directory = fs::canonicalize(state).ok().filter(|_| has_comma(state));
+    let works_in_directory = |pid: &u32| {
+        directory.is_some() && fs::read_link(format!("/proc/{pid}/cwd")).ok() == directory
+    };
     let all = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = all.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     pids.filter(|pid| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let mut args = line.split(|byte| *byte == 0);
         args.next().is_some_and(|program| program.ends_with(PROGRAM.as_bytes()))
-            && args.any(|arg| arg.starts_with(wanted.as_bytes()))
+            && (args.any(|arg| arg.starts_with(wanted.as_bytes())) || works_in_directory(pid))
     })
     .collect()
+}
+
+fn has_comma(path: &Path) -> bool {
+    path.as_os_str().as_encoded_bytes().contains(&b',')
 }
 
 fn failed(error: &io::Error) -> Error {

@@ -7,5 +7,6 @@ pub mod images;
 pub mod killed_in_steps;
 pub mod local_import;
 pub mod no_space;
+pub mod odd_paths;
 pub mod snapshots;
 pub mod volumes;
