@@ -3,6 +3,7 @@
 
 pub mod body;
 pub mod commit;
+mod dry_run;
 pub mod idempotency;
 pub mod list;
 pub mod mask;
@@ -113,6 +114,25 @@ pub trait Operations: Send + Sync {
         patch: &Value,
         if_match: &IfMatch,
     ) -> ApiResult<Written>;
+
+    /// Admits a creation without committing it.
+    async fn preview_create(
+        &self,
+        api: &Api,
+        caller: &Caller,
+        project: Option<&str>,
+        body: Value,
+    ) -> ApiResult<RenderedObject>;
+
+    /// Admits a patch without committing it.
+    fn preview_patch(
+        &self,
+        api: &Api,
+        caller: &Caller,
+        target: Target<'_>,
+        patch: &Value,
+        if_match: &IfMatch,
+    ) -> ApiResult<RenderedObject>;
 
     async fn delete(
         &self,

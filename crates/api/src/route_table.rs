@@ -16,7 +16,7 @@ use crate::auth::{Caller, join_tokens, tokens};
 use crate::authz::visibility;
 use crate::problem;
 use crate::resource::idempotency::Claim;
-use crate::resource::{Deleted, IfMatch, Operations, Target, Typed, Written};
+use crate::resource::{Deleted, IfMatch, Operations, RenderedObject, Target, Typed, Written};
 use crate::state::Api;
 
 /// One resource.
@@ -63,6 +63,34 @@ impl Row {
     ) -> problem::ApiResult<Written> {
         visibility::authorize_object(api, caller, self, "update", target)?;
         self.ops.patch(api, caller, target, patch, if_match).await
+    }
+
+    /// Whether a creation can be a dry run. Tokens are not created by admission alone.
+    pub fn can_preview_create(&self) -> bool {
+        !matches!(self.id, KindId::Token | KindId::JoinToken)
+    }
+
+    pub async fn preview_create(
+        &self,
+        api: &Api,
+        caller: &Caller,
+        project: Option<&str>,
+        body: Value,
+    ) -> problem::ApiResult<RenderedObject> {
+        visibility::authorize_create(api, caller, self, &body)?;
+        self.ops.preview_create(api, caller, project, body).await
+    }
+
+    pub fn preview_patch(
+        &self,
+        api: &Api,
+        caller: &Caller,
+        target: Target<'_>,
+        patch: &Value,
+        if_match: &IfMatch,
+    ) -> problem::ApiResult<RenderedObject> {
+        visibility::authorize_object(api, caller, self, "update", target)?;
+        self.ops.preview_patch(api, caller, target, patch, if_match)
     }
 
     pub async fn delete(

@@ -115,7 +115,11 @@ fn create(row: &Row) -> Operation {
     // Fails on a server that other nodes cannot join.
     let extra: &[u16] = if row.kind == JoinToken::KIND { &[501] } else { &[] };
     let id = format!("create_{}", snake(row.kind));
-    Operation::new(row.plural, &id, &format!("Creates {}.", with_article(row)))
+    let mut operation = Operation::new(row.plural, &id, &format!("Creates {}.", with_article(row)));
+    if row.can_preview_create() {
+        operation = dry_run(operation).json_response(200, "With `dry_run`: the object.", &name);
+    }
+    operation
         .header(
             "Idempotency-Key",
             &json!({ "type": "string", "pattern": "^[!-~]{1,128}$" }),
@@ -136,7 +140,7 @@ fn patch(row: &Row) -> Operation {
     let name = object_name(row.kind);
     let body = schema_ref(&patch_name(&name));
     let id = format!("patch_{}", snake(row.kind));
-    if_match(Operation::new(row.plural, &id, &format!("Updates {}.", with_article(row))))
+    dry_run(if_match(Operation::new(row.plural, &id, &format!("Updates {}.", with_article(row)))))
         .describe("The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.")
         .body(true, &[("application/merge-patch+json", body.clone()), ("application/json", body)])
         .response_with(
@@ -146,6 +150,14 @@ fn patch(row: &Row) -> Operation {
             &[ETAG, TASK],
         )
         .problems(&[404, 409, 412, 422, 507])
+}
+
+fn dry_run(operation: Operation) -> Operation {
+    operation.query(
+        "dry_run",
+        &json!({ "type": "boolean" }),
+        "Change nothing; validate the request and return the object as it would be stored.",
+    )
 }
 
 fn if_match(operation: Operation) -> Operation {

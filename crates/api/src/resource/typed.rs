@@ -18,7 +18,8 @@ use uuid::Uuid;
 
 use super::idempotency::{self, Claim};
 use super::{
-    Deleted, IfMatch, Operations, RenderedObject, Target, Written, body, commit, mask, patch,
+    Deleted, IfMatch, Operations, RenderedObject, Target, Written, body, commit, dry_run, mask,
+    patch,
 };
 use crate::audit::AuditedAction;
 use crate::auth::{Caller, providers};
@@ -61,20 +62,42 @@ impl<K: Resource> Operations for Typed<K> {
         mut body: Value,
         idempotency: Option<Claim>,
     ) -> ApiResult<Written> {
-        mask::refuse_sealed(&body)?;
-        if K::NAMES == NameRule::Uid && body["meta"].is_object() && body["meta"]["name"].is_null() {
-            body["meta"]["name"] = entropy::fresh_uid().to_string().into();
-        }
+        let name = draft_name::<K>(&mut body)?;
         let entries = published(api, &body).await;
-        let draft: Draft<K> = body::strict(body.clone())?;
-        let name = draft.meta.name;
         create_from::<K>(api, caller, project, idempotency, name, |request| {
-            request.published.entries.clone_from(&entries);
-            let mut filled = body.clone();
-            K::fill_draft(request, &mut filled)?;
-            Ok(K::create(request, body::strict(filled)?)?)
+            admit_draft::<K>(request, &body, entries.as_deref())
         })
         .await
+    }
+
+    async fn preview_create(
+        &self,
+        api: &Api,
+        caller: &Caller,
+        project: Option<&str>,
+        mut body: Value,
+    ) -> ApiResult<RenderedObject> {
+        let name = draft_name::<K>(&mut body)?;
+        let entries = published(api, &body).await;
+        dry_run::preview::<K>(api, caller, "create", Target { project, name: &name }, |request| {
+            admit_draft::<K>(request, &body, entries.as_deref())
+        })
+    }
+
+    fn preview_patch(
+        &self,
+        api: &Api,
+        caller: &Caller,
+        target: Target<'_>,
+        wanted: &Value,
+        if_match: &IfMatch,
+    ) -> ApiResult<RenderedObject> {
+        self.check_name(target.name)?;
+        dry_run::preview::<K>(api, caller, "update", target, |request| {
+            let old = expect::<K>(request, target.name)?;
+            if_match.check(&old)?;
+            Ok(K::update(request, &old, patch::apply(&old, wanted)?)?)
+        })
     }
 
     async fn patch(
@@ -141,6 +164,26 @@ impl<K: Resource> Operations for Typed<K> {
     }
 }
 
+/// Validates the form of a draft and returns its name, which it sets if the server chooses it.
+fn draft_name<K: Resource>(body: &mut Value) -> ApiResult<String> {
+    mask::refuse_sealed(body)?;
+    if K::NAMES == NameRule::Uid && body["meta"].is_object() && body["meta"]["name"].is_null() {
+        body["meta"]["name"] = entropy::fresh_uid().to_string().into();
+    }
+    Ok(body::strict::<Draft<K>>(body.clone())?.meta.name)
+}
+
+fn admit_draft<K: Resource>(
+    request: &mut Request<'_>,
+    body: &Value,
+    entries: Option<&[CatalogueEntry]>,
+) -> ApiResult<novacron_control::Admitted> {
+    request.published.entries = entries.map(<[_]>::to_vec);
+    let mut filled = body.clone();
+    K::fill_draft(request, &mut filled)?;
+    Ok(K::create(request, body::strict(filled)?)?)
+}
+
 /// The catalogue, if the body names one of its entries. If it cannot be read, the importing node
 /// reports the error.
 async fn published(api: &Api, body: &Value) -> Option<Vec<CatalogueEntry>> {
@@ -194,7 +237,7 @@ fn expect<K: Resource>(request: &Request<'_>, name: &str) -> ApiResult<Object<K>
     Ok(object::expect::<K>(request.state, scope, name)?)
 }
 
-fn render<K: Resource>(
+pub(super) fn render<K: Resource>(
     api: &Api,
     state: &Snapshot,
     mut object: Object<K>,

@@ -76,8 +76,13 @@ pub fn get(row: Row, call: &RequestContext) -> ApiResult<Response> {
 }
 
 pub async fn create(row: Row, call: RequestContext, body: Payload) -> ApiResult<Response> {
-    call.params(&[])?;
+    let known: &[&str] = if row.can_preview_create() { &["dry_run"] } else { &[] };
+    let dry_run = call.params(known)?.flag("dry_run")?;
     let body = body.required()?;
+    if dry_run {
+        let preview = row.preview_create(&call.api, &call.caller, call.project(), body).await?;
+        return Ok(Json(&preview.json).into_response());
+    }
     let claim = call.claim(&body)?;
     let (api, caller) = (&call.api, &call.caller);
     let created = row.create(api, caller, call.project(), body, claim).await?;
@@ -90,9 +95,13 @@ pub async fn create(row: Row, call: RequestContext, body: Payload) -> ApiResult<
 }
 
 pub async fn patch(row: Row, call: RequestContext, body: Payload) -> ApiResult<Response> {
-    call.params(&[])?;
+    let dry_run = call.params(&["dry_run"])?.flag("dry_run")?;
     let (patch, if_match) = (body.required()?, call.if_match());
     let (api, caller) = (&call.api, &call.caller);
+    if dry_run {
+        let preview = row.preview_patch(api, caller, call.target(), &patch, &if_match)?;
+        return Ok(object(StatusCode::OK, &preview));
+    }
     let patched = row.patch(api, caller, call.target(), &patch, &if_match).await?;
     Ok(written(StatusCode::OK, &patched))
 }
