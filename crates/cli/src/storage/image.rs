@@ -13,7 +13,9 @@ use crate::table::{Column, NONE, lines, size, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 
 pub mod catalogue;
+mod content;
 mod import;
+mod pipe;
 mod upload;
 
 pub use import::{ensure_imported, import_vm_export};
@@ -51,7 +53,7 @@ pub const NOUN: ResourceKind<Image> = ResourceKind::new(&[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum ImageCommand {
-    /// Import an image from a file or an http(s) URL
+    /// Import an image from a file, a pipe or an http(s) URL
     Import(import::ImportArgs),
     /// List images
     List(ListArgs),

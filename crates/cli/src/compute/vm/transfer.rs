@@ -27,7 +27,7 @@ pub struct ExportArgs {
 
 #[derive(Debug, Clone, Args)]
 pub struct ImportArgs {
-    /// File written by `export`, or its http(s) URL
+    /// File written by `export`, an OVA, - for stdin, or an http(s) URL
     #[arg(value_name = "PATH|URL")]
     source: String,
     /// Name of the VM [default: the name stored in the file]

@@ -1,9 +1,13 @@
 //! The image catalogue: `image catalogue`, and imports by name.
 
+use std::path::Path;
+
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::NOUN;
+use super::content::no_such_file;
+use super::import::without_extensions;
 use crate::args::{LabelArgs, draft};
 use crate::client::ApiResponse;
 use crate::decode::decode;
@@ -41,11 +45,25 @@ pub async fn begin(
     mut spec: Value,
     labels: &LabelArgs,
 ) -> Result<ApiResponse> {
-    let page = Page::fetch(session, PATH).await?;
-    let mut entries = page.items.iter().filter_map(|item| decode::<Entry>(item).ok());
-    let found = entries.find(|found| found.name == entry).ok_or_else(|| {
-        Failure::new(NOT_FOUND, format!("the catalogue has no \"{entry}\""))
-            .hint("`novacron image catalogue` lists the available images")
+    // `images/disk.qcow2` has the form of an entry but is more likely a mistyped path.
+    let has_extension = without_extensions(entry) != entry;
+    let page = match Page::fetch(session, PATH).await {
+        Err(_) if has_extension => return Err(no_such_file(Path::new(entry))),
+        page => page?,
+    };
+    let entries = page.items.iter().filter_map(|item| decode::<Entry>(item).ok());
+    let distribution = entry.split('/').next();
+    let mut releases =
+        entries.filter(|found| found.name.split('/').next() == distribution).peekable();
+    let is_path = has_extension || releases.peek().is_none();
+    let found = releases.find(|found| found.name == entry).ok_or_else(|| {
+        let message = if is_path {
+            no_such_file(Path::new(entry)).message
+        } else {
+            format!("the catalogue has no \"{entry}\"")
+        };
+        Failure::new(NOT_FOUND, message)
+            .hint("`novacron image catalogue` lists the images that can be imported by name")
     })?;
     spec["source"] = json!({"catalogue": entry});
     if spec.get("os").is_none() {

@@ -19,7 +19,8 @@ use crate::{output, task};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ImportArgs {
-    /// File (qcow2, raw, VMDK, VHDX, ISO or bundle), http(s) URL, or catalogue name (debian/12)
+    /// File (disk image, OVA, ISO or bundle; may be compressed), - for stdin, http(s) URL, or
+    /// catalogue name (debian/12)
     #[arg(value_name = "PATH|URL|NAME")]
     source: String,
     /// Name of the image [default: derived from the source]
@@ -114,6 +115,18 @@ fn is_catalogue_entry(source: &str) -> bool {
     is_entry(source) && !Path::new(source).exists()
 }
 
+/// Removes the extensions of image, archive and compression formats from a lower-case name.
+pub(super) fn without_extensions(file: &str) -> &str {
+    const EXTENSIONS: &str =
+        "gz xz zst zstd bz2 tar tgz txz qcow2 qcow raw img iso vmdk vhd vhdx vdi qed hds ova ovf";
+    match file.rsplit_once('.') {
+        Some((stem, extension)) if EXTENSIONS.split(' ').any(|known| known == extension) => {
+            without_extensions(stem)
+        }
+        _ => file,
+    }
+}
+
 fn is_url(source: &str) -> bool {
     source.starts_with("http://") || source.starts_with("https://")
 }
@@ -121,17 +134,18 @@ fn is_url(source: &str) -> bool {
 /// Derives an image name: `https://x/debian-12.qcow2?y` and `./Debian_12.qcow2` both give
 /// `debian-12`.
 fn name_from(source: &str) -> Result<String> {
+    if source == "-" || source.starts_with("/dev/fd/") || source == "/dev/stdin" {
+        return Err(Failure::usage("an import from a pipe needs a name")
+            .hint("add --name NAME, or name the VM"));
+    }
     if is_catalogue_entry(source) {
         return Ok(image_name(source));
     }
     let plain =
         if is_url(source) { source.split(['?', '#']).next().unwrap_or(source) } else { source };
     let file = plain.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-    let stem = [".gz", ".xz", ".zst", ".tar", ".qcow2", ".raw", ".img", ".iso", ".vmdk", ".vhdx"]
-        .iter()
-        .fold(file.to_ascii_lowercase(), |stem, end| {
-            stem.strip_suffix(end).map(str::to_owned).unwrap_or(stem)
-        });
+    let file = file.to_ascii_lowercase();
+    let stem = without_extensions(&file);
     let label: String =
         stem.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
     let label: String = label.trim_matches('-').chars().take(63).collect();
@@ -152,6 +166,7 @@ mod tests {
         assert_eq!(name("./My Disk_2.img"), "my-disk-2");
         assert_eq!(name("micro.tar.gz"), "micro");
         assert_eq!(name("micro.tar"), "micro");
+        assert_eq!(name("Disk.vhd.bz2"), "disk");
         assert_eq!(name("ubuntu/24.04"), "ubuntu-24-04");
         assert_eq!(name("Win11.ISO"), "win11");
         assert_eq!(name_from("/").unwrap_err().exit, 2);

@@ -2,7 +2,6 @@
 //! itself; remote and older daemons receive the bytes. After a broken connection or a daemon
 //! restart, the upload resumes at the offset that the node reports.
 
-use std::io::SeekFrom;
 use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,10 +11,11 @@ use http::{HeaderName, Method};
 use novacron_model::storage::image::{ImageStatus, Uploaded};
 use serde_json::Value;
 use tokio::fs::File;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Duration, Instant};
 
-use super::NOUN;
+use super::content::Content;
+use super::{NOUN, pipe};
 use crate::client::{ApiRequest, ApiResponse, body};
 use crate::decode::{decode, decode_field};
 use crate::failure::{Failure, Result};
@@ -44,13 +44,16 @@ pub async fn send(
     path: &Path,
     draft: &Value,
 ) -> Result<ApiResponse> {
-    let (_, length) = body::open(path).await?;
+    let source = match pipe::open(path)? {
+        Some(pipe) => Source::Pipe(pipe),
+        None => Source::Files(Content::open(path).await?),
+    };
     let mut signals = Signals::watch()?;
     let created = session.create(&NOUN, draft).await?;
     let task = created.task.as_deref();
-    let upload = Upload { session, name, path, length, task };
+    let upload = Upload { session, name, task };
     let sent = tokio::select! {
-        sent = upload.run() => sent,
+        sent = upload.run(source) => sent,
         number = signals.next() => Err(Failure::signalled(number)),
     };
     if sent.is_err() {
@@ -59,34 +62,56 @@ pub async fn send(
     sent
 }
 
+enum Source {
+    Files(Content),
+    Pipe(std::fs::File),
+}
+
 struct Upload<'a> {
     session: &'a Session,
     name: &'a str,
-    path: &'a Path,
-    length: u64,
     /// ID of the import task.
     task: Option<&'a str>,
 }
 
 impl Upload<'_> {
-    /// Waits until the new image is assigned to a node, then uploads the file, resuming after each
-    /// interruption.
-    async fn run(&self) -> Result<ApiResponse> {
+    /// Waits until the new image is assigned to a node, then uploads the source.
+    async fn run(&self, source: Source) -> Result<ApiResponse> {
         let placed_by = Instant::now() + NODE_WAIT_MAX;
         let mut pause = FIRST_POLL_DELAY;
         while !self.has_node().await? && Instant::now() < placed_by {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY);
         }
+        match source {
+            Source::Files(content) => self.send_files(&content).await,
+            Source::Pipe(pipe) => self.send_pipe(pipe).await,
+        }
+    }
+
+    async fn send_pipe(&self, file: std::fs::File) -> Result<ApiResponse> {
+        let progress = Progress::new(NOUN.display_name(self.name));
+        let reader = Counted { inner: pipe::reader(file), done: 0, total: 0, progress };
+        let call = ApiRequest::new(Method::PUT, self.path_of_content())
+            .header(CONTENT_TYPE, "application/octet-stream")
+            .body(body::reading(reader));
+        self.session.client.call(call).await
+    }
+
+    /// Uploads the content, resuming after each interruption.
+    async fn send_files(&self, content: &Content) -> Result<ApiResponse> {
         let mut pass_descriptor = self.session.client.is_local();
-        let (mut offset, mut furthest) = (0, 0);
-        pause = RETRY;
+        let (mut offset, mut furthest, mut pause) = (0, 0, RETRY);
         // The retry deadline. It starts at the first interruption and resets on progress.
         let mut retry_deadline = None;
         loop {
-            let passed = pass_descriptor && offset == 0;
-            let sent =
-                if passed { self.send_with_fd().await } else { self.send_from(offset).await };
+            let file =
+                if pass_descriptor && offset == 0 { content.single_file().await? } else { None };
+            let passed = file.is_some();
+            let sent = match file {
+                Some(file) => self.send_with_fd(file, content.length()).await,
+                None => self.send_from(content, offset).await,
+            };
             let broken = match sent {
                 Ok(response) if response.task.is_some() => return Ok(response),
                 // An older daemon treated the request as an empty chunk.
@@ -128,33 +153,22 @@ impl Upload<'_> {
 
     /// Passes the file descriptor to the daemon. The response arrives only when the import is done,
     /// so progress is read from the task.
-    async fn send_with_fd(&self) -> Result<ApiResponse> {
-        let file = self.open().await?.into_std().await;
+    async fn send_with_fd(&self, file: File, length: u64) -> Result<ApiResponse> {
+        let file = file.into_std().await;
         let call = ApiRequest::new(Method::PUT, self.path_of_content())
             .header(CONTENT_LENGTH, "0")
             .header(FROM, "descriptor")
             .header(OFFSET, "0")
-            .header(LENGTH, self.length.to_string());
+            .header(LENGTH, length.to_string());
         tokio::select! {
             response = self.session.client.send_with_fd(call, file.into()) => response,
             never = task::show(self.session, self.task.unwrap_or_default()) => match never {},
         }
     }
 
-    async fn open(&self) -> Result<File> {
-        let (file, length) = body::open(self.path).await?;
-        if length == self.length {
-            return Ok(file);
-        }
-        let message = format!("{} changed during the upload", self.path.display());
-        Err(Failure::failed(message).hint("import it again"))
-    }
-
-    async fn send_from(&self, offset: u64) -> Result<ApiResponse> {
-        let (mut file, length) = (self.open().await?, self.length);
-        file.seek(SeekFrom::Start(offset)).await?;
+    async fn send_from(&self, content: &Content, offset: u64) -> Result<ApiResponse> {
+        let (inner, length) = (content.read_from(offset).await?, content.length());
         let progress = Progress::new(NOUN.display_name(self.name));
-        let inner = file.take(length.saturating_sub(offset));
         let reader = Counted { inner, done: offset, total: length, progress };
         let call = ApiRequest::new(Method::PUT, self.path_of_content())
             .header(CONTENT_TYPE, "application/octet-stream")
