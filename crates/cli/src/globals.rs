@@ -42,7 +42,7 @@ pub struct Globals {
     )]
     pub data_dir: Option<PathBuf>,
 
-    /// Output format; json and yaml print the API objects unchanged
+    /// Output format; json prints the API objects unchanged, and yaml adds their kind
     #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
     pub output: Format,
 }

@@ -11,11 +11,13 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use clap_complete::Shell;
 
+mod aliases;
+mod apply;
 mod args;
 mod client;
 mod cluster;
+mod completion;
 mod compute;
 mod context;
 mod decode;
@@ -42,8 +44,10 @@ mod verbs;
 mod version;
 mod web;
 
+pub use aliases::add_aliases;
 pub use cluster::state::{RestoreArgs, StateCommand};
 pub use cluster::{ClusterCommand, RecoverArgs};
+pub use completion::complete_if_requested;
 pub use failure::Failure;
 pub use globals::{Format, Globals, default_data_dir};
 pub use input::expand_home;
@@ -78,6 +82,8 @@ pub enum Command {
     /// Manage virtual machines; the word `vm` is optional
     #[command(subcommand)]
     Vm(compute::vm::QualifiedCommand),
+    /// Create or update objects of any kind from YAML or JSON files
+    Apply(apply::ApplyArgs),
     /// Manage volumes (virtual disks)
     #[command(subcommand)]
     Volume(storage::volume::VolumeCommand),
@@ -167,6 +173,9 @@ pub enum Command {
         /// Shell to print the script for
         #[arg(value_parser = ["bash", "zsh", "fish"])]
         shell: String,
+        /// Print a script that never runs novacron and does not complete object names
+        #[arg(long = "static")]
+        is_static: bool,
     },
     /// Print the client and server versions
     Version,
@@ -174,7 +183,7 @@ pub enum Command {
 
 /// The clap definition of all client commands, for tools.
 pub fn command() -> clap::Command {
-    Cli::command()
+    add_aliases(Cli::command())
 }
 
 /// Runs a command. `root` is the clap definition of the whole binary, used for completions. Prints
@@ -193,7 +202,9 @@ pub async fn run(command: Command, globals: Globals, root: clap::Command) -> Exi
 
 async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Result<()> {
     match command {
-        Command::Completion { shell } => return complete(&shell, root),
+        Command::Completion { shell, is_static } => {
+            return completion::print_script(&shell, is_static, root);
+        }
         Command::Version => return version::run(globals).await,
         Command::Context(command) => return context::run(globals, command).await,
         Command::Login(args) => return identity::login::login(globals, args).await,
@@ -204,6 +215,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
     match command {
         Command::Bare(command) => compute::vm::run(&session, command).await,
         Command::Vm(command) => compute::vm::run_qualified(&session, command).await,
+        Command::Apply(args) => apply::run(session, globals, &args).await,
         Command::Volume(command) => storage::volume::run(&session, command).await,
         Command::Image(command) => storage::image::run(&session, command).await,
         Command::Network(command) => command.run(&session).await,
@@ -238,13 +250,6 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         | Command::Login(_)
         | Command::Logout => Ok(()),
     }
-}
-
-fn complete(shell: &str, mut root: clap::Command) -> Result<()> {
-    let shell: Shell = shell.parse().map_err(Failure::usage)?;
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut root, "novacron", &mut script);
-    output::bytes(&script)
 }
 
 #[cfg(test)]

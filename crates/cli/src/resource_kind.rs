@@ -1,7 +1,7 @@
 //! Resource descriptors for the CLI: a kind's API path, display name and table columns.
 
 use novacron_model::key::display_kind;
-use novacron_model::{Kind, Object, Scope};
+use novacron_model::{Kind, KindId, Object, Scope};
 
 use crate::client::segment;
 use crate::table::Column;
@@ -10,22 +10,18 @@ use crate::table::Column;
 pub struct ResourceKind<K: Kind> {
     /// `vm`
     pub kind: &'static str,
-    plural: &'static str,
-    scope: Scope,
+    id: KindId,
     pub columns: &'static [Column<Object<K>>],
 }
 
 impl<K: Kind> ResourceKind<K> {
     pub const fn new(columns: &'static [Column<Object<K>>]) -> Self {
-        Self { kind: K::KIND, plural: K::PLURAL, scope: K::SCOPE, columns }
+        Self { kind: K::KIND, id: K::DESCRIPTOR.id, columns }
     }
 
     /// `/v1/projects/default/vms`
     pub fn collection(&self, project: &str) -> String {
-        match self.scope {
-            Scope::Cluster => format!("/v1/{}", self.plural),
-            Scope::Project => format!("/v1/projects/{}/{}", segment(project), self.plural),
-        }
+        collection_of(self.id, project)
     }
 
     /// `/v1/projects/default/vms/web`
@@ -41,5 +37,14 @@ impl<K: Kind> ResourceKind<K> {
     /// `VMs`
     pub fn many(&self) -> String {
         format!("{}s", display_kind(self.kind))
+    }
+}
+
+/// The API path of a kind's objects. `project` is ignored for a cluster-scoped kind.
+pub fn collection_of(kind: KindId, project: &str) -> String {
+    let info = kind.info();
+    match info.scope {
+        Scope::Cluster => format!("/v1/{}", info.plural),
+        Scope::Project => format!("/v1/projects/{}/{}", segment(project), info.plural),
     }
 }

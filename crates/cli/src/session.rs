@@ -97,10 +97,20 @@ impl Session {
         }
     }
 
-    /// Fetches an object and prints it as a detail view, or unchanged as JSON or YAML.
+    /// Fetches an object and prints it as a detail view, as JSON or as YAML.
     pub async fn show<K: Kind>(&self, noun: &ResourceKind<K>, name: &str) -> Result<()> {
-        let object = self.read(noun, name).await?;
+        let object = self.with_kind(noun.kind, self.read(noun, name).await?);
         self.print(&object, |object| table::detail_view(noun.columns, object, now()))
+    }
+
+    /// Adds the `kind` field that `apply` needs to an object that will be printed as YAML.
+    pub fn with_kind(&self, kind: &str, object: Value) -> Value {
+        match object {
+            Value::Object(fields) if self.format == Format::Yaml => {
+                std::iter::once(("kind".to_owned(), Value::from(kind))).chain(fields).collect()
+            }
+            object => object,
+        }
     }
 
     /// Prints a response unchanged as JSON or YAML, or in table format the text that `format` makes

@@ -22,7 +22,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Monitoring", "top logs task events audit history"),
     ("Tenant", "project organization quota usage"),
     ("Authentication and RBAC", "user role grant token provider account"),
-    ("Client", "login logout whoami context web completion version"),
+    ("Client", "apply login logout whoami context web completion version"),
     ("Server", "server config doctor db"),
 ];
 
@@ -36,6 +36,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "create",
         &["db --image debian --memory 8GiB", "win --preset windows --disk 64GiB --iso windows.iso"],
     ),
+    ("apply", &["-f web.yaml", "-f infrastructure/ --dry-run"]),
     ("migrate", &["web", "web --to n2 --max-downtime 100ms"]),
     ("exec", &["web -- uname -a", "web --timeout 5m -- apt-get update"]),
     ("ssh", &["web", "root@web -- uptime"]),
@@ -55,7 +56,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
 
 /// The clap definition of the whole binary, with grouped help and examples.
 pub fn command() -> Command {
-    let root = add_examples(Cli::command(), "");
+    let root = add_examples(novacron_cli::add_aliases(Cli::command()), "");
     let template = template(&root);
     root.help_template(template)
 }

@@ -93,6 +93,7 @@ fn main() -> ExitCode {
         eprintln!("novacron: a TLS provider was installed twice");
         return ExitCode::FAILURE;
     }
+    novacron_cli::complete_if_requested(help::command);
     let matches = novacron_cli::parse_arguments(help::command(), std::env::args_os().collect())
         .unwrap_or_else(|error| error.exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

@@ -178,7 +178,7 @@ async fn show(session: &Session, holder: &QuotaSubject) -> Result<()> {
             let status = &project["status"];
             json!({"spec": {"hard": status["quota"]}, "status": {"used": status["used"]}})
         }
-        (quota, _) => quota?,
+        (quota, _) => session.with_kind(NOUN.kind, quota?),
     };
     print(session, &quota)
 }

@@ -51,7 +51,7 @@ pub async fn edit<K: Kind>(session: &Session, noun: &ResourceKind<K>, name: &str
 }
 
 /// The editable fields. They stay JSON, to keep the fields that this version does not know.
-fn editable(object: &Value) -> Value {
+pub fn editable(object: &Value) -> Value {
     let part = |name: &str| object["meta"].get(name).cloned().unwrap_or_else(|| json!({}));
     json!({
         "meta": {"labels": part("labels"), "annotations": part("annotations")},
@@ -106,7 +106,7 @@ async fn run_editor(path: &Path) -> Result<()> {
 }
 
 /// The merge patch (RFC 7396) that turns `before` into `after`.
-fn difference(before: &Value, after: &Value) -> Value {
+pub fn difference(before: &Value, after: &Value) -> Value {
     let (Value::Object(before), Value::Object(after)) = (before, after) else {
         return after.clone();
     };

@@ -60,7 +60,8 @@ pub async fn list_matching<K: Kind>(
         output::note(format!("no {}", noun.many()));
         return Ok(());
     }
-    session.print_list(noun.columns, &objects)
+    let objects = objects.into_iter().map(|object| session.with_kind(noun.kind, object));
+    session.print_list(noun.columns, &objects.collect::<Vec<_>>())
 }
 
 /// One page of a list. The items stay JSON, so that each is decoded on its own.

@@ -1,5 +1,6 @@
 //! One daemon: its settings, logs and state, and its recovery from crashes.
 
+pub mod apply;
 pub mod clock;
 pub mod crash_steps;
 pub mod daemon_crash;
