@@ -3,7 +3,7 @@ import { cacheObject, cacheTask } from './cache'
 import { noteRenewal, request, send } from './client'
 import { listPath, objectPath } from './kinds'
 import type {
-  DeletePreview, DiskBus, DrainRequest, GrantSpec, GroupSpec, Image, ImageDraft, JoinTokenSpec, KindName, NewJoinToken, NewToken, Node, NodePatch, ObjectRef, Provider, Quota,
+  DeletePreview, DiskBus, DrainRequest, GrantSpec, GroupSpec, Image, ImageDraft, JoinTokenSpec, KindName, NewJoinToken, NewToken, Node, NodePatch, ObjectRef, Profile, Provider, Quota,
   RecoveryCodes, SecondFactorChoice, SecondFactorOffer, SignIn, SignInLink, Snapshot, StopRequest, Task, Ticket, TicketRequest, User, UserSpec, Vm, VmDraft, VmPatch, Volume, VolumeDraft,
 } from './types'
 
@@ -59,6 +59,13 @@ export const createGroup = (project: string, name: string, spec: GroupSpec) => c
 /** Without `path`, the pool is stored in each node's data directory. */
 export const createPool = (name: string, path?: string, shared?: boolean) =>
   create('pool', '', { meta: { name }, spec: { kind: 'dir', path, shared } })
+
+export const createProfile = (name: string, spec: Profile['spec']) => create('profile', '', { meta: { name }, spec })
+
+export async function patchProfile({ meta }: Profile, spec: Profile['spec']): Promise<void> {
+  const headers = { 'if-match': `"${meta.revision}"` }
+  cacheObject('profile', await request<Profile>('PATCH', objectPath('profile', '', meta.name), { body: { spec }, headers }))
+}
 
 export const createProject = (name: string, description: string) =>
   create('project', '', { meta: { name }, spec: { description } })

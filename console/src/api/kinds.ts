@@ -3,10 +3,10 @@ import type { KindName } from './types'
 
 const PLURALS: Record<KindName, string> = {
   vm: 'vms', volume: 'volumes', image: 'images', network: 'networks', snapshot: 'snapshots', group: 'groups', task: 'tasks',
-  node: 'nodes', pool: 'pools', project: 'projects', token: 'tokens', user: 'users',
+  node: 'nodes', pool: 'pools', profile: 'profiles', project: 'projects', token: 'tokens', user: 'users',
   organization: 'organizations', role: 'roles', grant: 'grants', quota: 'quotas', provider: 'providers',
 }
-const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['node', 'pool', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'provider'])
+const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['node', 'pool', 'profile', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'provider'])
 
 export const ALL_KINDS = Object.keys(PLURALS) as KindName[]
 

@@ -12,7 +12,7 @@ type Sent<T> = T extends readonly (infer U)[]
 
 export type KindName =
   | 'vm' | 'volume' | 'image' | 'network' | 'snapshot' | 'group' | 'task' | 'node' | 'pool' | 'project' | 'token' | 'user'
-  | 'organization' | 'role' | 'grant' | 'quota' | 'provider'
+  | 'organization' | 'role' | 'grant' | 'quota' | 'provider' | 'profile'
 
 /** An empty set of labels is left out. */
 export type Meta = Sent<Omit<S['Meta'], 'labels' | 'annotations'>> & Pick<S['Meta'], 'labels' | 'annotations'>
@@ -61,6 +61,7 @@ export type Network = Obj<Sent<S['NetworkSpec']>, Sent<S['NetworkStatus']>>
 export type GroupSpec = S['GroupSpec']
 export type Group = Obj<Sent<S['GroupSpec']>, Sent<S['GroupStatus']>>
 export type Project = Obj<Sent<S['ProjectSpec']>>
+export type Profile = Obj<Sent<S['ProfileSpec']>, Sent<S['ProfileStatus']>>
 export type Pool = Obj<Sent<S['PoolSpec']>, Sent<S['PoolStatus']>>
 export type Node = Obj<Sent<S['NodeSpec']>, Sent<S['NodeStatus']>>
 export type NodePatch = S['NodePatch']
@@ -137,6 +138,7 @@ export interface Kinds {
   task: Task
   node: Node
   pool: Pool
+  profile: Profile
   project: Project
   token: Token
   user: User

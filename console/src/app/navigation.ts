@@ -1,6 +1,6 @@
 // The console's pages, grouped as the sidebar shows them. The sidebar, tabs, search and keyboard shortcuts all read this table.
 import {
-  Activity, Boxes, CircleGauge, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, type LucideIcon,
+  Activity, Boxes, CircleGauge, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, Zap, type LucideIcon,
 } from 'lucide-react'
 
 export interface NavPage {
@@ -42,6 +42,7 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
       single(Monitor, { to: `${base}/vms`, label: 'VMs', key: 'v', keywords: 'virtual machines instances snapshots live migration migrate' }),
       single(Disc3, { to: `${base}/images`, label: 'Images', key: 'i', keywords: 'iso templates catalog' }),
       single(Group, { to: `${base}/groups`, label: 'Placement groups', key: 'g', keywords: 'anti-affinity affinity' }),
+      single(Zap, { to: '/profiles', label: 'Performance profiles', system: true, keywords: 'tuning huge pages io_uring ksm' }),
     ),
     group(
       'Storage',

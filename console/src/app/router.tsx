@@ -93,6 +93,7 @@ const routes = root.addChildren([
     systemPage('/cluster', lazyRouteComponent(() => import('../pages/cluster/ClusterPage'), 'ClusterPage')),
     systemPage('/placement', lazyRouteComponent(() => import('../pages/placement/PlacementPage'), 'PlacementPage')),
     systemPage('/pools', lazyRouteComponent(() => import('../pages/pools/PoolsPage'), 'PoolsPage')),
+    systemPage('/profiles', lazyRouteComponent(() => import('../pages/profiles/ProfilesPage'), 'ProfilesPage')),
     systemPage('/history', history),
     systemPage('/history/$tab', history),
     systemPage('/tokens', lazyRouteComponent(() => import('../pages/tokens/TokensPage'), 'TokensPage')),

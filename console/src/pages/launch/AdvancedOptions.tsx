@@ -4,6 +4,7 @@ import type { CpuModel, Firmware, Ha, NumaPolicy, Preset, RestartPolicy } from '
 import { SelectField, TextField } from '../../components/Field'
 import { NUMA_POLICIES, PINNING_LABEL } from '../vm/hardware/Numa'
 import { CPU_MODELS, FIRMWARES, PRESETS } from '../vm/hardware/Machine'
+import { useProfileOptions } from '../vm/hardware/Performance'
 import type { LaunchForm } from './draft'
 import type { PartProps } from './LaunchPage'
 
@@ -29,6 +30,7 @@ const ORDERS: { value: LaunchForm['boot']; label: string }[] = [
 /** `iso`: there is a CD-ROM drive beside the disk. */
 export function AdvancedOptions({ form, set, errors, iso }: PartProps & { iso: boolean }) {
   const pools = useList('pool', '').data?.items ?? []
+  const profiles = useProfileOptions(form.profile)
   return (
     <details>
       <summary className="text-base font-semibold">Advanced: pool, machine, high availability, labels</summary>
@@ -61,6 +63,10 @@ export function AdvancedOptions({ form, set, errors, iso }: PartProps & { iso: b
             onChange={(event) => set({ boot: event.target.value as LaunchForm['boot'] })}
           />
         )}
+        <SelectField
+          label="Performance profile" value={form.profile} options={profiles} error={errors['spec.profile']}
+          onChange={(event) => set({ profile: event.target.value })}
+        />
         <SelectField
           label="NUMA policy" value={form.numa} options={NUMA_POLICIES} error={errors['spec.numa']}
           onChange={(event) => set({ numa: event.target.value as NumaPolicy })}

@@ -29,6 +29,7 @@ export interface LaunchForm {
   tpm: boolean
   /** The first boot device; empty for the default order, disks before CD-ROMs. */
   boot: '' | 'cdrom'
+  profile: string
   numa: NumaPolicy
   /** Pins each vCPU to a dedicated physical CPU. */
   pinned: boolean
@@ -51,7 +52,7 @@ export const SIZES: Size[] = [
 export const EMPTY_FORM: LaunchForm = {
   image: '', whole: false, empty: false, name: '', size: 'M', cpus: '2', memory: '2GiB', disk: '20GiB', sshKey: '', password: '', userData: '',
   network: '', ports: '', pool: '', restart: 'on_failure', ha: 'none', preset: 'linux', firmware: 'bios', cpuModel: 'baseline', tpm: false, boot: '', numa: 'preferred',
-  pinned: false, labels: '',
+  profile: 'balanced', pinned: false, labels: '',
 }
 
 /** Validation errors by API field name. */
@@ -94,6 +95,7 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   if (form.whole || form.firmware !== 'bios') spec.firmware = form.firmware
   if (form.cpuModel !== 'baseline') spec.cpu_model = form.cpuModel
   if (form.whole || form.tpm) spec.tpm = form.tpm
+  if (form.profile !== 'balanced') spec.profile = form.profile
   if (form.numa !== 'preferred') spec.numa = form.numa
   if (form.pinned) spec.pinned = true
   const order = bootOrder(form, hasDisk, iso)
@@ -172,6 +174,7 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   if (form.whole || form.firmware !== 'bios') flag('--firmware', form.firmware.replace('_', '-'))
   if (form.cpuModel !== 'baseline') flag('--cpu-model', form.cpuModel)
   if (form.whole || form.tpm) parts.push(`--tpm=${form.tpm}`)
+  if (form.profile !== 'balanced') flag('--profile', form.profile)
   if (form.numa !== 'preferred') flag('--numa', form.numa)
   if (form.pinned) parts.push('--pinned')
   const order = bootOrder(form, hasDisk, iso)

@@ -30,6 +30,7 @@ export const CPU_MODELS: { value: CpuModel; label: string }[] = [
 export function Machine({ vm }: { vm: Vm }) {
   const { preset, firmware, cpu_model, tpm } = vm.spec
   const cpu = vm.status.runtime?.hardware?.cpu
+  const machineType = vm.status.runtime?.hardware?.platform?.machine_type
   return (
     <Section
       title="Machine" vm={vm}
@@ -42,6 +43,7 @@ export function Machine({ vm }: { vm: Vm }) {
           ['Firmware', FIRMWARES.find((item) => item.value === firmware)?.label ?? firmware],
           ['CPU', CPU_MODELS.find((item) => item.value === cpu_model)?.label ?? cpu_model],
           ...(cpu ? [['Guest CPU', [`x86-64-v${cpu.level}`, ...cpu.features].join(' ')] as [string, string]] : []),
+          ...(machineType ? [['Machine type', machineType] as [string, string]] : []),
           ['TPM', tpm ? 'TPM 2.0' : 'none'],
         ]}
       />

@@ -6,6 +6,7 @@ import { Numa } from './Numa'
 import { Disks } from './Disks'
 import { Machine } from './Machine'
 import { Nics } from './Nics'
+import { Performance } from './Performance'
 import { Restart } from './Restart'
 import { Size } from './Size'
 
@@ -15,6 +16,7 @@ export function VmHardware({ vm }: { vm: Vm }) {
       <Size vm={vm} />
       <Machine vm={vm} />
       <Numa vm={vm} />
+      <Performance vm={vm} />
       <Disks vm={vm} />
       <Nics vm={vm} />
       <Cdroms vm={vm} />

@@ -1,0 +1,66 @@
+// The list of performance profiles: create, edit, delete.
+import { useState } from 'react'
+import { useList } from '../../api/queries'
+import { refOf } from '../../api/refs'
+import type { Profile } from '../../api/types'
+import { nameColumn } from '../../components/cells'
+import { CommandLine } from '../../components/Copy'
+import { Empty } from '../../components/Page'
+import { RowDelete } from '../../components/RowDelete'
+import type { Column } from '../../components/table/columns'
+import { ListPage } from '../../components/table/ListPage'
+import { ProfileDialog, SWITCHES } from './ProfileDialog'
+
+function optionsOf({ spec }: Profile): string {
+  const switches = SWITCHES.filter(({ field }) => spec[field]).map(({ label }) => label)
+  const numa = spec.numa === 'preferred' ? [] : [`NUMA ${spec.numa}`]
+  return [...switches, ...numa, ...(spec.cpu_limit ? [`CPU limit ${spec.cpu_limit} %`] : [])].join(', ')
+}
+
+function numberColumn(id: 'io_threads' | 'net_queues' | 'cpu_weight', title: string): Column<Profile> {
+  return { id, title, width: '7rem', right: true, sort: (profile) => profile.spec[id], cell: (profile) => profile.spec[id] }
+}
+
+function Actions({ profile }: { profile: Profile }) {
+  const [editing, setEditing] = useState(false)
+  const verb = profile.status.built_in ? 'Copy' : 'Edit'
+  return (
+    <span className="inline-flex items-center gap-1">
+      <button type="button" className="btn btn-quiet h-7 px-2" aria-label={`${verb} ${profile.meta.name}`} onClick={() => setEditing(true)}>
+        {verb}
+      </button>
+      {!profile.status.built_in && <RowDelete target={refOf('profile', profile)} />}
+      {editing && <ProfileDialog profile={profile} onClose={() => setEditing(false)} />}
+    </span>
+  )
+}
+
+const COLUMNS: Column<Profile>[] = [
+  nameColumn(),
+  numberColumn('io_threads', 'I/O threads'),
+  numberColumn('net_queues', 'NIC queues'),
+  numberColumn('cpu_weight', 'CPU weight'),
+  { id: 'options', title: 'Options', width: '28rem', sort: optionsOf, cell: optionsOf },
+  { id: 'actions', title: '', width: '7rem', narrow: true, right: true, cell: (profile) => <Actions profile={profile} /> },
+]
+
+export function ProfilesPage() {
+  const query = useList('profile', '')
+  const [creating, setCreating] = useState(false)
+  const balanced = query.data?.items.find((profile) => profile.meta.name === 'balanced')
+  const create = (
+    <button type="button" className="btn btn-primary" disabled={!balanced} onClick={() => setCreating(true)}>
+      Create a profile
+    </button>
+  )
+  return (
+    <>
+      <ListPage
+        title="Performance profiles" id="profiles" query={query} columns={COLUMNS} actions={create}
+        signature={(profile) => String(profile.meta.generation)}
+        empty={<Empty text="Profiles become available when the cluster’s upgrade is activated." command={<CommandLine text="novacron cluster activate" />} />}
+      />
+      {creating && balanced && <ProfileDialog profile={balanced} onClose={() => setCreating(false)} />}
+    </>
+  )
+}
