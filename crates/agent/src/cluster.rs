@@ -1,5 +1,6 @@
 //! Nodes, cluster membership and leases.
 
+pub(crate) mod baseline;
 pub(crate) mod host_report;
 pub mod lease;
 pub(crate) mod rejoin;

@@ -15,6 +15,7 @@ use tracing::{Instrument, Span};
 use uuid::Uuid;
 
 use crate::actors::Actors;
+use crate::cluster::baseline::BaselineCache;
 use crate::cluster::lease::LeaseStates;
 use crate::compute::migration_transport::Transfers;
 use crate::compute::vm_log::VmLogs;
@@ -49,6 +50,7 @@ pub(crate) struct Node {
     pub uploads: Uploads,
     pub metrics: MetricsCollector,
     pub volume_locks: VolumeLocks,
+    pub baseline: BaselineCache,
     pub leases: LeaseStates,
     pub transfers: Arc<Transfers>,
     pub starts: Semaphore,
@@ -79,6 +81,7 @@ impl Node {
             uploads: Uploads::default(),
             metrics: MetricsCollector::default(),
             volume_locks: VolumeLocks::default(),
+            baseline: BaselineCache::default(),
             leases,
             remote_progress: RemoteProgress::default(),
             transfers: Arc::default(),

@@ -20,9 +20,11 @@ pub(crate) fn start_blocker(node: &str, state: &Snapshot) -> Option<String> {
             "node \"{node}\" was fenced and must first confirm which VMs it still owns"
         ));
     }
-    let members = object::list::<Member>(state, None);
-    let absent = members.iter().find(|member| member.status.awaited.is_some())?;
-    let name = absent.name();
+    // Only keys are read: this runs before every start, and a cluster may have many members.
+    let prefix = key::prefix::<Member>(None);
+    let mut records = state.scan(&prefix, &prefix);
+    let absent = records.find(|record| record.key.section() == Some("awaited"))?;
+    let name = &absent.key.object_key()[prefix.len()..];
     Some(format!(
         "the cluster was recovered, and node \"{name}\" has not come back: start it, or confirm \
          that it is powered off with `novacron node fence {name}`"

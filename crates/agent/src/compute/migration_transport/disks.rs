@@ -163,7 +163,7 @@ pub(super) async fn receive_mirror(
     let export = async {
         export_disk(node, &request.vm, &expected_vm(node, from, request).await?, disk).await
     };
-    let Some(mut export) = respond(&mut connection, export).await? else { return Ok(()) };
+    let Some(mut export) = respond(&mut connection, Box::pin(export)).await? else { return Ok(()) };
     transfer_disks(&mut export, &mut connection).await
 }
 

@@ -305,7 +305,7 @@ pub(super) async fn receive_stream(
         let stop = stop.ok_or_else(|| broken("the connection broke"))?;
         Ok((stop, migration_capability(&*node.config.hypervisor)?.connect_incoming(&handle).await?))
     };
-    if let Some((stop, stream)) = respond(&mut pipe, admit).await? {
+    if let Some((stop, stream)) = respond(&mut pipe, Box::pin(admit)).await? {
         stop.run_until_cancelled(relay(stream, pipe)).await;
     }
     Ok(())

@@ -24,7 +24,7 @@ use super::outcome;
 use super::view::{
     ActorState, Decision, Disks, Effect, Guest, GuestLease, Nic, SnapshotWork, Step, Unready, View,
 };
-use super::{bridges, cpu, initial_runtime, lease, platform};
+use super::{bridges, cpu, initial_runtime, lease, platform, tuning};
 use crate::actors::ActorSlot;
 use crate::assignments;
 use crate::cluster::lease::LeaseState;
@@ -243,17 +243,8 @@ impl Actor {
             None => Vec::new(),
         };
         let starts = is_local && guest.is_none();
-        let cpu = if starts { cpu::baseline(&self.node, state, vm) } else { None };
-        let platform = starts.then(|| platform::for_new_guest(&self.node, state)).flatten();
-        if let Some(guest) = &guest
-            && is_local
-            && vm.status.migration.is_none()
-            && !self.local_state.platform_read
-        {
-            self.local_state.platform_read = platform::record(&self.node, guest, &mut self.runtime)
-                .await
-                && super::tuning::record(&self.node, vm, guest, &mut self.runtime).await;
-        }
+        let (cpu, platform) = if starts { self.baseline(state, vm) } else { (None, None) };
+        self.record_hardware(vm, guest.as_ref().filter(|_| is_local)).await;
         Ok(Observations {
             guest,
             exit_message,
@@ -265,6 +256,21 @@ impl Actor {
             lease,
             lease_expired,
         })
+    }
+
+    /// The CPU and the machine type of a guest that starts now.
+    fn baseline(&self, state: &Snapshot, vm: &Object<Vm>) -> (Option<Cpu>, Option<Platform>) {
+        let baseline = self.node.baseline.get(self.node.config.hypervisor.capabilities(), state);
+        (cpu::for_new_guest(&baseline, vm), baseline.platform.clone())
+    }
+
+    /// Reads the machine type and the tuning of this node's guest, once per process.
+    async fn record_hardware(&mut self, vm: &Object<Vm>, guest: Option<&Guest>) {
+        let is_due = vm.status.migration.is_none() && !self.local_state.platform_read;
+        let Some(guest) = guest.filter(|_| is_due) else { return };
+        let (node, runtime) = (&self.node, &mut self.runtime);
+        self.local_state.platform_read = platform::record(node, guest, runtime).await
+            && tuning::record(node, vm, guest, runtime).await;
     }
 
     fn view<'a>(

@@ -1,24 +1,12 @@
-//! Chooses the machine type of a new guest, and determines that of a running one.
+//! Determines the machine type of a running guest.
 
 use novacron_driver::Phase;
-use novacron_model::compute::vm::platform::PVPANIC_PCI;
 use novacron_model::compute::vm::{Platform, Runtime};
 use novacron_model::{Node as NodeKind, Object, Vm};
 use novacron_store::{Snapshot, object};
 
-use super::cpu;
 use super::view::Guest;
 use crate::node::Node;
-
-/// The platform with which a guest that starts now can migrate to the most nodes.
-pub(super) fn for_new_guest(node: &Node, state: &Snapshot) -> Option<Platform> {
-    let local = node.config.hypervisor.capabilities();
-    if local.machine_types.is_empty() {
-        return None;
-    }
-    let pvpanic_pci = !local.lacks.contains(&PVPANIC_PCI);
-    Platform::common(&local.machine_types, pvpanic_pci, &cpu::peers(node, state))
-}
 
 /// The platform that a guest has, or is about to be started with.
 pub(super) fn recorded(runtime: &Runtime) -> Option<Platform> {
