@@ -50,7 +50,7 @@ pub fn whole_mib(memory: Bytes) -> u64 {
     let rounded = memory.round_up(Bytes::MIB);
     if rounded != memory && memory.0 > Bytes::MIB {
         let mib = rounded.0 / Bytes::MIB;
-        crate::output::note(format!("memory is rounded up to {mib} MiB ({rounded})"));
+        crate::output::note(format!("memory is rounded up to {mib} MiB"));
     }
     rounded.0
 }

@@ -20,7 +20,7 @@ async fn non_json_bodies_are_rejected() {
     let server = Server::start().await;
     let before = server.store.snapshot_revision();
     let json = "application/json";
-    for bad in ["{", "nul", "{\"meta\":}", "\u{feff}{}", "{\"a\":1}x", "[1,2"] {
+    for bad in ["{", "nul", "{\"meta\":}", "{\"a\":1,\"a\":2}", "{\"a\":1}x", "[1,2"] {
         raw(&server, VMS, json, bad).await.problem(400, "");
     }
     raw(&server, VMS, json, vec![0xff, 0xfe, 0x00]).await.problem(400, "");

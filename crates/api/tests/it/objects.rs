@@ -166,7 +166,7 @@ async fn verbs_return_their_task() {
     // The body is optional if it has no required fields.
     let stop = server.request(Method::POST, &format!("{path}/stop")).send().await.unwrap();
     assert_eq!(stop.status(), StatusCode::ACCEPTED);
-    server.post(&format!("{path}/stop"), json!({ "timeout": "1m" })).await.problem(400, "timeout");
+    server.post(&format!("{path}/stop"), json!({ "timeout": "1x" })).await.problem(400, "timeout");
     server.post(&format!("{path}/attach"), json!({})).await.problem(400, "volume");
     server.post(&format!("{path}/pause"), json!({})).await.problem(409, "");
     server.post(&format!("{path}/fly"), json!({})).await.problem(404, "");

@@ -172,12 +172,13 @@ async fn an_image_is_sent_whole_and_waited_for() {
     });
     let content = vec![7; 1 << 20];
     std::fs::write(server.home().join("Disk.qcow2"), &content).unwrap();
-    let result = run(&server, "image import Disk.qcow2 --sha256 AB").await;
+    let line = format!("image import Disk.qcow2 --sha256 sha256:{}", "AB".repeat(32));
+    let result = run(&server, &line).await;
     assert_eq!((result.code, result.out.as_str()), (0, "image \"disk\" is ready\n"), "{result:?}");
     assert!(result.err.contains("uploading 100 %"), "{}", result.err);
     let draft = server.shared.only("POST /v1/projects/default/images").json();
     let expected = json!({"meta": {"name": "disk"},
-        "spec": {"source": {"upload": {}}, "sha256": "ab"}});
+        "spec": {"source": {"upload": {}}, "sha256": "ab".repeat(32)}});
     assert_eq!(draft, expected);
     let seen = server.shared.seen.lock().unwrap();
     let puts: Vec<_> =

@@ -80,5 +80,10 @@ impl CloudInitArgs {
 }
 
 fn read(path: Option<&Path>) -> Result<Option<String>> {
-    path.map(input::read_text).transpose()
+    let Some(path) = path else { return Ok(None) };
+    let text = input::read_text(path)?;
+    if text.trim().is_empty() {
+        output::note(format!("warning: {} is empty", input::display_name(path)));
+    }
+    Ok(Some(text))
 }

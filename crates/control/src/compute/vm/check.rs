@@ -18,11 +18,12 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 const KEYS_MAX: usize = 64;
 const KEY_BYTES_MAX: usize = 16 << 10;
 
-/// Rounds the memory up to a whole MiB. Too little memory stays as given, for the error message.
+/// Rounds memory sizes up to whole MiB. Too little memory stays as given, for the error message.
 pub(super) fn round_memory(spec: &mut VmSpec) {
     if spec.memory >= MEMORY_MIN {
         spec.memory = spec.memory.round_up(Bytes::MIB);
     }
+    spec.max_memory = spec.max_memory.map(|max| max.round_up(Bytes::MIB));
 }
 
 /// Checks the limits for CPUs and memory, and that at least one empty node could run the VM.

@@ -60,8 +60,5 @@ fn fill_and_check(spec: &mut VmSpec) -> Result<()> {
             format!("max_memory must be between the memory size, {memory}, and {most_memory}");
         return Err(Error::invalid("spec.max_memory", message));
     }
-    if !max_memory.0.is_multiple_of(Bytes::MIB) {
-        return Err(Error::invalid("spec.max_memory", "max_memory must be a whole number of MiB"));
-    }
     Ok(())
 }

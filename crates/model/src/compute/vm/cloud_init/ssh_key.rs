@@ -25,7 +25,8 @@ const PRIVATE: &str = "begins a private key; give the public key, which `ssh-key
 
 /// Returns every key in the text, or the first line that is neither a key nor a comment.
 pub fn parse(text: &str) -> Result<Vec<String>, KeyError> {
-    let text = crate::text::normalize(text);
+    // Text copied from a web page may have no-break spaces.
+    let text = crate::text::normalize(text).replace('\u{a0}', " ");
     // Concatenated files have a byte order mark each.
     let trimmed = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
     let mut lines = trimmed.zip(1..);

@@ -26,7 +26,7 @@ const HEADERS: [&str; 9] = [
 /// blank lines before `#!`.
 pub fn normalize(text: &str) -> String {
     let text = crate::text::normalize(text);
-    if has_header(&text, "#!") { text.trim_start().to_owned() } else { text }
+    if has_header(&text, "#!") { crate::text::normalize(text.trim_start()) } else { text }
 }
 
 /// Checks the syntax and limits of the formats that are YAML.

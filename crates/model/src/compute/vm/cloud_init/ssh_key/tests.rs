@@ -31,7 +31,7 @@ fn every_exported_form_gives_the_openssh_line() {
     for text in [
         format!("\u{feff}# mine\r\n\r\nssh-ed25519\t{DATA}  my key\r\n"),
         format!(
-            "---- BEGIN SSH2 PUBLIC KEY ----\nComment: \"my \\\nkey\"\n{start}\n{end}\n\
+            "----\u{a0}BEGIN SSH2 PUBLIC KEY ----\nComment: \"my \\\nkey\"\n{start}\n{end}\n\
              ---- END SSH2 PUBLIC KEY ----"
         ),
         format!(
