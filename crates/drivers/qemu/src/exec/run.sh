@@ -7,8 +7,9 @@ exec 3>> "$spool/events" 4< "$spool/out.ack" 5< "$spool/err.ack" 6< "$spool/in.r
 # Copies stdin to file $1, at most 64 reads at a time, and waits on descriptor $2 before reusing it.
 pump() {
     while report=$(LC_ALL=C dd bs=65536 count=64 2>&1 >> "$spool/$1") || ! echo failed >&3; do
-        whole=${report%%+*} partial=${report#*+}
-        if [ $((whole + ${partial%% *})) -lt 64 ]; then
+        # The report has "WHOLE+PARTIAL records in", possibly after a warning.
+        report=${report%% records in*}
+        if [ $((${report##*[!0-9+]})) -lt 64 ]; then
             echo "$1 closed" >&3
             return
         fi
