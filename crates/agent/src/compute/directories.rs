@@ -1,4 +1,4 @@
-//! Lists and creates a guest's directories, with `sh`, because the guest agent has no such commands.
+//! Lists and creates a guest's directories with `sh`, because the agent has no such commands.
 
 use std::time::Duration;
 

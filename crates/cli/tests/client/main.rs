@@ -6,6 +6,7 @@
 
 mod commands;
 mod contexts;
+mod file_trees;
 mod program;
 mod server;
 mod streams;

@@ -6,6 +6,7 @@ pub mod files;
 pub mod firmware;
 pub mod first_vm;
 pub mod first_week;
+pub mod guest_access;
 pub mod hardware;
 pub mod hotplug;
 pub mod presets;

@@ -26,7 +26,8 @@ const SSH_PORT: u16 = 22;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connects stdin and stdout to the guest's own SSH server.
 const RELAY: &str = "if command -v bash > /dev/null; then \
-    exec bash -c 'exec 3<> /dev/tcp/127.0.0.1/22 || exit; cat <&0 >&3 2>&- & cat <&3; kill $! 2>&-'; \
+    exec bash -c 'exec 3<> /dev/tcp/127.0.0.1/22 || exit; \
+    cat <&0 >&3 2>&- & cat <&3; kill $! 2>&-'; \
     fi; exec nc 127.0.0.1 22";
 /// The start of an operating system's or image's name, and the default user of its cloud images.
 const USERS: &[(&str, &str)] = &[

@@ -21,7 +21,7 @@ impl RemoteProgram {
     /// guest cannot stream.
     pub async fn start(session: &Session, vm: &str, program: ExecStart) -> Result<Option<Self>> {
         let path = NOUN.path(&session.project, vm) + "/exec";
-        // An older server rejects the handshake. Any other cause also fails the caller's next request.
+        // An older server rejects the handshake. Any other cause also fails the next request.
         let Ok(mut socket) = session.client.websocket(&path).await else { return Ok(None) };
         socket.send(control(&ExecControl::Start(program))).await.map_err(failure)?;
         loop {
