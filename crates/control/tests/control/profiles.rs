@@ -66,7 +66,7 @@ fn huge_pages_are_counted_and_serve_only_vms_that_ask_for_them() {
     create(&mut world, "first", 4, "throughput");
     create(&mut world, "second", 4, "throughput");
     assert_eq!((huge(&world, "first"), huge(&world, "second")), (true, false));
-    assert_eq!(world.get::<Node>("a").status.allocated.huge_pages, Bytes::gib(4));
+    assert_eq!(capacity::allocated(&world.snapshot(), "a").huge_pages, Bytes::gib(4));
 
     // 8 GiB are unallocated, but 2 GiB of that are huge pages.
     create(&mut world, "plain", 7, "balanced");

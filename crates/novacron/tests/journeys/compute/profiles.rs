@@ -58,7 +58,7 @@ fn the_options_of_a_profile_take_effect_or_say_why_not() {
         ["--io-threads", "2", "--huge-pages", "--cpu-weight", "300", "--cpu-limit", "150"];
     daemon.run(&[&["profile", "create", "db"], &options[..]].concat());
     for volume in ["root", "data"] {
-        daemon.run(&["volume", "create", volume, "--size", "1MiB"]);
+        daemon.run(&["volume", "create", volume, "--size", "1MiB", "--format", "raw"]);
     }
     daemon.run(&["vm", "create", "db", "--volume", "root", "--memory", "32MiB", "--profile", "db"]);
     daemon.run(&["start", "db"]);
@@ -67,8 +67,6 @@ fn the_options_of_a_profile_take_effect_or_say_why_not() {
     let pid = pid_of(&vm);
 
     assert_eq!(direct_volumes(pid), [reason(&vm, "direct_io").is_null(); 2]);
-    let has_ring = descriptors(pid).iter().any(|(path, _)| path.ends_with("anon_inode:[io_uring]"));
-    assert!(has_ring || reason(&vm, "io_uring").is_string());
     assert!(!has_mergeable_memory(pid));
     let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap();
     assert_eq!(maps.contains("memory-backend-memfd"), reason(&vm, "huge_pages").is_null());
@@ -90,6 +88,10 @@ fn the_options_of_a_profile_take_effect_or_say_why_not() {
     let devices = disks.as_array().unwrap().iter().filter_map(|disk| disk["qdev"].as_str());
     let threads: Vec<Value> = devices.map(|device| qmp.property(device, "iothread")).collect();
     assert_eq!(threads, ["/objects/io0", "/objects/io1"]);
+    // QEMU creates the ring for the first aligned request.
+    qmp.monitor("qemu-io disk0 \"read 0 4096\"");
+    let has_ring = descriptors(pid).iter().any(|(path, _)| path.ends_with("anon_inode:[io_uring]"));
+    assert!(has_ring || reason(&vm, "io_uring").is_string());
     drop(qmp);
     daemon.up();
 

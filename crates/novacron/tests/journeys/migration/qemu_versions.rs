@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::cluster::membership::{server, token};
-use crate::migration::live::{assert_counts_beyond, count, node_of, ticks};
-use crate::support::daemon::{Daemon, pid_of};
+use crate::migration::live::{count, node_of, ticks};
+use crate::support::daemon::{Daemon, eventually, pid_of};
 use crate::support::debs;
 
 /// Writes settings that select QEMU 7.2 with its own BIOS, and returns their path.
@@ -23,6 +23,15 @@ fn old_qemu_settings(dir: &Path) -> String {
 fn machine_type(node: &Daemon) -> String {
     let vm = node.vm("web");
     vm["status"]["runtime"]["hardware"]["platform"]["machine_type"].as_str().unwrap().to_owned()
+}
+
+/// The serial log also holds the first boot, so the count restarts exactly once.
+fn assert_counts_in_second_boot(node: &Daemon) {
+    let before = ticks(node).len();
+    eventually("more ticks", || ticks(node).len() > before + 3);
+    let all = ticks(node);
+    let gaps: Vec<u64> = all.windows(2).filter(|it| it[1] != it[0] + 1).map(|it| it[1]).collect();
+    assert_eq!(gaps, [0], "{all:?}");
 }
 
 #[test]
@@ -47,14 +56,14 @@ fn a_guest_migrates_between_qemu_7_2_and_a_newer_qemu() {
 
     a.run(&["restart", "web", "--timeout", "0s", "--force", "--yes"]);
     assert!(a.run(&["show", "web"]).contains("pc-q35-7.2"));
+    assert_counts_in_second_boot(&a);
     for mode in ["pre-copy", "post-copy"] {
         for target in ["b", "a"] {
-            let reached = ticks(&a).last().copied().unwrap_or(0);
             a.run(&["migrate", "web", "--to", target, "--mode", mode]);
             assert_eq!((node_of(&a), machine_type(&a)), (target.into(), "pc-q35-7.2".into()));
             let binary = fs::read_link(format!("/proc/{}/exe", pid_of(&a.vm("web")))).unwrap();
             assert_eq!(binary.to_string_lossy().contains("qemu-7.2"), target == "b");
-            assert_counts_beyond(&a, reached, &format!("after the {mode} to {target}"));
+            assert_counts_in_second_boot(&a);
         }
     }
 }
