@@ -35,6 +35,8 @@ fn vm_is_stored_with_defaults() {
           "cpus": 2,
           "cpu_model": "baseline",
           "memory": 2147483648,
+          "max_cpus": 8,
+          "max_memory": 17179869184,
           "numa": "preferred",
           "pinned": false,
           "image": "debian",

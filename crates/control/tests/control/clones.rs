@@ -62,6 +62,8 @@ fn clone_copies_the_machine_but_not_its_identity() {
           "cpus": 2,
           "cpu_model": "baseline",
           "memory": 2147483648,
+          "max_cpus": 8,
+          "max_memory": 17179869184,
           "numa": "preferred",
           "pinned": false,
           "image": "debian",

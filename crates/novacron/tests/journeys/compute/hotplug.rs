@@ -56,11 +56,11 @@ fn a_guest_grows_and_shrinks_while_it_runs_and_migrates_after_each_change() {
     migrate();
     wait_for_size(&a, "2 512 2 3");
 
-    assert_eq!(set(&a, &["--memory", "256MiB", "--remove-nic", "1"]), "");
+    assert_eq!(set(&a, &["--cpus", "3", "--memory", "256MiB", "--remove-nic", "1"]), "");
     a.run(&["volume", "detach", "first", "web"]);
-    wait_for_size(&a, "2 256 1 2");
+    wait_for_size(&a, "3 256 1 2");
     migrate();
-    wait_for_size(&a, "2 256 1 2");
+    wait_for_size(&a, "3 256 1 2");
     let read = format!("cat /tmp/marker; echo 3 > /proc/sys/vm/drop_caches; head -n 1 {disk}");
     assert_eq!(a.sh("web", &read).trim(), "running\ndata");
     assert_eq!(a.vm("web")["status"]["pending"], json!([]));

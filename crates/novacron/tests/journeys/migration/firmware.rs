@@ -68,6 +68,12 @@ fn a_vm_keeps_its_tpm_state_when_it_fails_over() {
     let (_dir, nodes) = three_voters();
     let mut nodes = Vec::from(nodes);
     launch(&nodes[0], &["--ha", "restart"]);
+    // The guest boots its image's kernel, so the other nodes need a copy of the image.
+    for to in ["a", "b", "c"] {
+        if node_of(&nodes[0]) != to {
+            nodes[0].run(&["migrate", "web", "--to", to]);
+        }
+    }
     // The store gets the state within ten seconds.
     std::thread::sleep(Duration::from_secs(10));
     let (before, node) = (nodes[0].vm("web"), node_of(&nodes[0]));
