@@ -2,14 +2,14 @@
 import { useId } from 'react'
 import type { UploadState } from '../../api/upload'
 import { bytes, percent } from '../../components/format'
+import { asOneFile } from './archive'
 
 interface Props {
-  accept: string
   hint: string
   onFile: (file: File | undefined) => void
 }
 
-export function FileField({ accept, hint, onFile }: Props) {
+export function FileField({ hint, onFile }: Props) {
   const id = useId()
   return (
     <div>
@@ -17,8 +17,8 @@ export function FileField({ accept, hint, onFile }: Props) {
         File
       </label>
       <input
-        id={id} type="file" data-autofocus="" className="block w-full" accept={accept} aria-describedby={`${id}-note`}
-        onChange={(event) => onFile(event.target.files?.[0])}
+        id={id} type="file" data-autofocus="" className="block w-full" multiple aria-describedby={`${id}-note`}
+        onChange={(event) => onFile(asOneFile(Array.from(event.target.files ?? [])))}
       />
       <p id={`${id}-note`} className="mt-1 text-xs text-dim">{hint}</p>
     </div>

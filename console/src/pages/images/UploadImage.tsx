@@ -28,7 +28,7 @@ export function UploadImage({ project, onClose }: { project: string; onClose: ()
     <FormDialog title="Upload an image" submit="Upload" onSubmit={submit} onClose={onClose} disabled={!file || !proposed}>
       {(problem) => (
         <>
-          <FileField accept=".qcow2,.raw,.img,.tar,.iso,.vmdk,.vhdx" hint="qcow2, raw, VMDK, VHDX, ISO, or a NovaCron bundle (tar)" onFile={setFile} />
+          <FileField hint="A disk image, OVA, ISO or bundle; may be compressed. Select a VMDK or OVF descriptor together with its files" onFile={setFile} />
           <TextField label="Name" value={name} placeholder={proposed} error={errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)} />
           <TextField
             label="SHA-256 or SHA-512 (optional)" value={sha256} className="input font-mono text-[13px]" error={errorAt(problem, 'spec.sha256')}

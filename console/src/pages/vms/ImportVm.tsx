@@ -38,7 +38,7 @@ export function ImportVm({ project, onClose }: { project: string; onClose: () =>
     <FormDialog title="Import a VM" submit="Import" disabled={!source || !image || clash !== undefined} onSubmit={submit} onClose={onClose}>
       {(problem) => (
         <>
-          <FileField accept=".tar" hint="A VM export (tar). It is kept as an image that backs the VM’s disks" onFile={setFile} />
+          <FileField hint="A VM export (tar) or an OVA. It is kept as an image that backs the VM’s disks" onFile={setFile} />
           <TextField
             label="or URL" type="url" value={url} disabled={file !== undefined} placeholder="https://…/web.tar" error={errorAt(problem, 'spec.source')}
             hint="http or https; a node fetches it" onChange={(e) => setUrl(e.target.value)}
