@@ -2845,6 +2845,10 @@ export interface components {
             items: components["schemas"]["CatalogueEntry"][];
         };
         CatalogueEntry: {
+            /** @description URL of the checksum file for `fallback_url`. Defaults to `sums`. */
+            fallback_sums?: string | null;
+            /** @description URL of the image if `url` or `sums` fails, for example after the release was archived. */
+            fallback_url?: string | null;
             /** @description `distribution/release`. */
             name: string;
             /** @description Free text such as `Debian 12`. */
@@ -3587,10 +3591,10 @@ export interface components {
             spec: components["schemas"]["ImageSpec"];
         };
         /**
-         * @description Format of the source, detected from its first bytes.
+         * @description Format of the source after decompression, detected from its content.
          * @enum {string}
          */
-        ImageFormat: "raw" | "qcow2" | "vmdk" | "vhdx" | "iso" | "bundle";
+        ImageFormat: "raw" | "qcow2" | "vmdk" | "vhdx" | "iso" | "bundle" | "vhd" | "vdi" | "qed" | "qcow" | "parallels" | "ova";
         /** @enum {string} */
         ImageKind: "disk" | "bundle" | "iso";
         /** @description The definition of an exported VM, without secrets and CD-ROM media. */
@@ -6410,7 +6414,10 @@ export interface operations {
     };
     create_grant: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -6424,6 +6431,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Grant"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -7292,7 +7308,10 @@ export interface operations {
     };
     patch_member: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -7506,7 +7525,10 @@ export interface operations {
     };
     patch_node: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -7949,7 +7971,10 @@ export interface operations {
     };
     create_organization: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -7963,6 +7988,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Organization"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -8084,7 +8118,10 @@ export interface operations {
     };
     patch_organization: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -8174,7 +8211,10 @@ export interface operations {
     };
     create_pool: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -8188,6 +8228,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Pool"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -8309,7 +8358,10 @@ export interface operations {
     };
     patch_pool: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -8399,7 +8451,10 @@ export interface operations {
     };
     create_profile: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -8413,6 +8468,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Profile"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -8534,7 +8598,10 @@ export interface operations {
     };
     patch_profile: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -8624,7 +8691,10 @@ export interface operations {
     };
     create_project: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -8638,6 +8708,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Project"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -8759,7 +8838,10 @@ export interface operations {
     };
     patch_project: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -8926,7 +9008,10 @@ export interface operations {
     };
     create_group: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -8942,6 +9027,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Group"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -9065,7 +9159,10 @@ export interface operations {
     };
     patch_group: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -9393,7 +9490,10 @@ export interface operations {
     };
     create_image: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -9409,6 +9509,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Image"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -9532,7 +9641,10 @@ export interface operations {
     };
     patch_image: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -9753,7 +9865,10 @@ export interface operations {
     };
     create_network: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -9769,6 +9884,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Network"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -9892,7 +10016,10 @@ export interface operations {
     };
     patch_network: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -10024,7 +10151,10 @@ export interface operations {
     };
     create_snapshot: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -10040,6 +10170,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Snapshot"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -10163,7 +10302,10 @@ export interface operations {
     };
     patch_snapshot: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -10540,7 +10682,10 @@ export interface operations {
     };
     create_vm: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -10556,6 +10701,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Vm"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -10679,7 +10833,10 @@ export interface operations {
     };
     patch_vm: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -11764,7 +11921,10 @@ export interface operations {
     };
     create_volume: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -11780,6 +11940,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Volume"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -11903,7 +12072,10 @@ export interface operations {
     };
     patch_volume: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -12070,7 +12242,10 @@ export interface operations {
     };
     create_provider: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -12084,6 +12259,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Provider"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -12205,7 +12389,10 @@ export interface operations {
     };
     patch_provider: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -12295,7 +12482,10 @@ export interface operations {
     };
     create_quota: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -12309,6 +12499,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Quota"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -12430,7 +12629,10 @@ export interface operations {
     };
     patch_quota: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -12520,7 +12722,10 @@ export interface operations {
     };
     create_role: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -12534,6 +12739,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Role"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -12655,7 +12869,10 @@ export interface operations {
     };
     patch_role: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -13222,7 +13439,10 @@ export interface operations {
     };
     patch_token: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
@@ -13350,7 +13570,10 @@ export interface operations {
     };
     create_user: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
@@ -13364,6 +13587,15 @@ export interface operations {
             };
         };
         responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["User"];
+                };
+            };
             /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
@@ -13485,7 +13717,10 @@ export interface operations {
     };
     patch_user: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
             header?: {
                 /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;

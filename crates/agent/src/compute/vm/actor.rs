@@ -216,23 +216,7 @@ impl Actor {
         self.track_guest(guest.as_ref());
         let key = self.slot.object_key();
         let is_local = self.epoch.is_some();
-        let mut unready = Vec::new();
-        if is_local {
-            unready = machine::unready(&self.node, state, key, vm);
-        }
-        let wanted = is_local || migration::is_incoming(&self.node.config.node, vm);
-        let missing = if wanted { replicate::missing(&self.node, state, key, vm)? } else { vec![] };
-        for missing in missing {
-            // The image's actor wakes this one when the image arrives.
-            assignments::wake(&self.node, &missing.image);
-            unready.push(machine::without_image(vm, missing)?);
-        }
-        if guest.is_none()
-            && let Some(reason) = rejoin::start_blocker(self.node.name(), state)
-        {
-            let (disk, disk_state) = (Name::new(vm.name())?, Disks::Waiting(reason));
-            unready.insert(0, Unready { disk, state: disk_state });
-        }
+        let unready = self.unready_disks(state, vm, guest.is_some())?;
         if is_local {
             let firmware = Firmware { node: &self.node, state, key, vm };
             firmware.sync(guest.as_ref(), &mut self.firmware_due).await?;
@@ -256,6 +240,33 @@ impl Actor {
             lease,
             lease_expired,
         })
+    }
+
+    /// The disks and images that the guest has to wait for on this node.
+    fn unready_disks(
+        &self,
+        state: &Snapshot,
+        vm: &Object<Vm>,
+        has_guest: bool,
+    ) -> Result<Vec<Unready>> {
+        let key = self.slot.object_key();
+        let is_local = self.epoch.is_some();
+        let mut unready = Vec::new();
+        if is_local {
+            unready = machine::unready(&self.node, state, key, vm);
+        }
+        let wanted = is_local || migration::is_incoming(&self.node.config.node, vm);
+        let missing = if wanted { replicate::missing(&self.node, state, key, vm)? } else { vec![] };
+        for missing in missing {
+            // The image's actor wakes this one when the image arrives.
+            assignments::wake(&self.node, &missing.image);
+            unready.push(machine::without_image(vm, missing)?);
+        }
+        if !has_guest && let Some(reason) = rejoin::start_blocker(self.node.name(), state) {
+            let (disk, disk_state) = (Name::new(vm.name())?, Disks::Waiting(reason));
+            unready.insert(0, Unready { disk, state: disk_state });
+        }
+        Ok(unready)
     }
 
     /// The CPU and the machine type of a guest that starts now.
