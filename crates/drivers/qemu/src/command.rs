@@ -193,7 +193,11 @@ impl Args {
         // Use QEMU's default name, so that guests can migrate between bound and unbound memory.
         let single = match cells {
             [only] => Some(backend("pc.ram", only)),
-            [] if machine.huge_pages => Some(json!({"id": "pc.ram", "size": machine.memory.0})),
+            // With slots, the boot memory must be allocated before any module. Under TCG, a
+            // migration aborts QEMU once the first block that it allocated has been unplugged.
+            [] if machine.huge_pages || machine.slots.is_some() => Some(json!({
+                "qom-type": "memory-backend-ram", "id": "pc.ram", "size": machine.memory.0,
+            })),
             _ => None,
         };
         if let Some(single) = single {
