@@ -1,5 +1,6 @@
 //! Volumes that follow their first VM to its node.
 
+use novacron_control::cluster::member;
 use novacron_control::compute::vm;
 use novacron_model::request::{AttachRequest, DetachRequest};
 use novacron_model::{Bytes, Name, Result, Vm, Volume};
@@ -64,4 +65,17 @@ fn a_new_vm_takes_unused_volumes_from_different_nodes() {
     for name in ["one", "two"] {
         assert_eq!(volume_node(&world, name), vm_node(&world, "web"));
     }
+}
+
+#[test]
+fn recovery_pins_unused_volumes_to_their_nodes() {
+    let mut world = world();
+    world.create::<Vm>("web", json!({})).unwrap();
+    world.run();
+    let far = if volume_node(&world, "one") == vm_node(&world, "web") { "two" } else { "one" };
+    let txn = member::recover(&world.snapshot(), world.now, "a").unwrap();
+    world.commit(&txn).unwrap();
+
+    let refusal = error_text(attach(&mut world, far, "web"));
+    assert!(refusal.contains("may contain data"), "{refusal}");
 }

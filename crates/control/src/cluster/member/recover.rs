@@ -7,13 +7,14 @@
 
 use novacron_model::cluster::member::{Awaited, MemberRole};
 use novacron_model::compute::vm::{Placement, begin_era};
-use novacron_model::{Kind, Level, Member, Result, Time, Vm, key};
+use novacron_model::{Kind, Level, Member, Result, Time, Vm, Volume, key};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::numbers;
 use crate::compute::migration;
 use crate::compute::vm::PLACEMENT;
 use crate::events::{self, EventDraft};
+use crate::storage::unused_volume::UNUSED;
 
 /// Status section of a member that has not come back yet.
 const AWAITED: &str = "awaited";
@@ -47,6 +48,7 @@ pub(crate) fn stop_awaiting(txn: &mut Txn, state: &Snapshot, member: &str) {
 /// Raises every VM's epoch above any that was assigned after this state, and aborts the migrations
 /// recorded in it.
 pub(super) fn begin_eras(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
+    clear_unused_markers(txn, state);
     let prefix = format!("{}/", Vm::KIND);
     for record in state.scan(&prefix, &prefix) {
         if record.key.section() != Some(PLACEMENT) {
@@ -60,4 +62,12 @@ pub(super) fn begin_eras(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<(
         object::put_section(txn, state, object_key, PLACEMENT, &raised, record.index.to_vec())?;
     }
     Ok(())
+}
+
+/// Pins every unused volume to its node. A guest may have written to it after this state was saved,
+/// and moving an unused volume discards its file.
+fn clear_unused_markers(txn: &mut Txn, state: &Snapshot) {
+    let prefix = format!("{}/", Volume::KIND);
+    let markers = state.scan(&prefix, &prefix).filter(|row| row.key.section() == Some(UNUSED));
+    txn.deletes.extend(markers.map(|marker| marker.key.clone()));
 }
