@@ -111,7 +111,7 @@ pub enum Command {
     /// Simulate a node failure or drain (dry run)
     #[command(subcommand)]
     WhatIf(compute::what_if::WhatIf),
-    /// Manage cluster membership, quorum, upgrades and load balancing
+    /// Manage cluster membership, quorum, upgrades and VM rebalancing
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Manage projects, which scope names and permissions

@@ -1,4 +1,4 @@
-//! Load balancing: finds a few migrations that even out the load of the nodes, and runs them.
+//! Rebalancing: finds a few migrations that even out the load of the nodes, and runs them.
 //!
 //! ```text
 //!  propose ─▶ a list of moves (changes nothing) ─▶ apply ─▶ a task runs them, a few at a time,

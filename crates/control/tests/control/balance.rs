@@ -1,4 +1,4 @@
-//! Load balancing: proposals and their execution.
+//! Rebalancing: proposals and their execution.
 
 use novacron_control::compute::{balance, capacity};
 use novacron_control::task;

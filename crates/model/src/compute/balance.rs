@@ -1,4 +1,4 @@
-//! Load balancing: how unevenly nodes are allocated, and which VMs to migrate.
+//! Rebalancing: how unevenly nodes are allocated, and which VMs to migrate.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
