@@ -18,7 +18,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Guest access", "console screen exec ssh file"),
     ("Storage", "volume image snapshot pool"),
     ("Network", "network"),
-    ("Cluster and scheduling", "cluster node group explain what-if state"),
+    ("Cluster and scheduling", "cluster node group profile explain what-if state"),
     ("Monitoring", "top logs task events audit history"),
     ("Tenant", "project organization quota usage"),
     ("Authentication and RBAC", "user role grant token provider account"),

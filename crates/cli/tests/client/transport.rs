@@ -36,7 +36,7 @@ async fn a_table_and_yaml_show_the_same_objects() {
     assert!(result.out.contains("\na     running"), "{}", result.out);
     let result = run(&server, "list -o yaml --project team --limit 1").await;
     assert!(
-        result.out.starts_with("- meta:\n") && result.out.contains("\n    name: a\n"),
+        result.out.starts_with("- kind: vm\n  meta:\n") && result.out.contains("\n    name: a\n"),
         "{}",
         result.out
     );

@@ -39,6 +39,20 @@ fn vm_is_stored_with_defaults() {
           "max_memory": 17179869184,
           "numa": "preferred",
           "pinned": false,
+          "profile": "balanced",
+          "tuning": {
+            "io_threads": 1,
+            "io_uring": true,
+            "direct_io": true,
+            "net_queues": 4,
+            "vhost_net": true,
+            "pinned": false,
+            "numa": "preferred",
+            "huge_pages": false,
+            "ksm": false,
+            "cpu_weight": 100,
+            "cpu_limit": 0
+          },
           "image": "debian",
           "disks": [
             {

@@ -66,6 +66,20 @@ fn clone_copies_the_machine_but_not_its_identity() {
           "max_memory": 17179869184,
           "numa": "preferred",
           "pinned": false,
+          "profile": "balanced",
+          "tuning": {
+            "io_threads": 1,
+            "io_uring": true,
+            "direct_io": true,
+            "net_queues": 4,
+            "vhost_net": true,
+            "pinned": false,
+            "numa": "preferred",
+            "huge_pages": false,
+            "ksm": false,
+            "cpu_weight": 100,
+            "cpu_limit": 0
+          },
           "image": "debian",
           "disks": [
             {

@@ -60,7 +60,9 @@ fn the_options_of_a_profile_take_effect_or_say_why_not() {
     for volume in ["root", "data"] {
         daemon.run(&["volume", "create", volume, "--size", "1MiB", "--format", "raw"]);
     }
-    daemon.run(&["vm", "create", "db", "--volume", "root", "--memory", "32MiB", "--profile", "db"]);
+    // One vCPU, so that it can be pinned on a host with two cores.
+    let hardware = ["--volume", "root", "--cpus", "1", "--memory", "32MiB"];
+    daemon.run(&[&["vm", "create", "db", "--profile", "db"], &hardware[..]].concat());
     daemon.run(&["start", "db"]);
     daemon.run(&["volume", "attach", "data", "db"]);
     let vm = daemon.vm("db");
