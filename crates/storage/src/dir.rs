@@ -432,6 +432,7 @@ fn remove_leftovers(incoming: &Path) -> Result<()> {
         let path = entry.map_err(io_error::at(incoming, "read"))?.path();
         if path.join(ARRIVED).exists() && path.join(crate::image::SOURCE).exists() {
             remove_any(&path.join(crate::image::WORK))?;
+            remove_any(&path.join(crate::image::UNPACKED))?;
             continue;
         }
         if path.join(UPLOAD).exists() && !crate::image::is_stale(&path) {

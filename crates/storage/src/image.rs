@@ -67,6 +67,8 @@ pub use self::upload::{Part, UPLOAD_RETENTION};
 
 /// The subdirectory of the staging directory in which the image's files are built.
 pub(crate) const WORK: &str = "work";
+/// The subdirectory of the staging directory for decompressed and unpacked files.
+pub(crate) const UNPACKED: &str = "unpacked";
 /// The name of the received source file in the staging directory.
 pub(crate) const SOURCE: &str = "source";
 const CD: &str = "cd.iso";

@@ -18,14 +18,11 @@ use super::ovf::{DiskSource, Ovf};
 use super::record::{self, Disk, Record};
 use super::writeback::BackgroundWriteback;
 use super::{
-    CD, Importer, Progress, ReceivedSource, SOURCE, Staging, WORK, archive, checksum, extents,
-    extract, report, step,
+    CD, Importer, Progress, ReceivedSource, SOURCE, Staging, UNPACKED, WORK, archive, checksum,
+    extents, extract, report, step,
 };
 use crate::io_error;
 use crate::qemu_img::{Check, Format};
-
-/// The subdirectory of the staging directory for decompressed and unpacked files.
-const UNPACKED: &str = "unpacked";
 
 /// The directories and input files of one build.
 struct Build<'a> {
