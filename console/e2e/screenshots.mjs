@@ -33,7 +33,7 @@ try {
   await take('vms')
   await page.goto(`${server.base}/p/default/launch`)
   await page.getByText('micro', { exact: true }).first().click()
-  await page.getByLabel('Name').fill('next')
+  await page.getByLabel(/\bname\b/i).fill('next')
   await take('launch')
   await page.goto(`${server.base}/p/default/vms/hello/serial`)
   await page.getByText('connected', { exact: true }).waitFor()

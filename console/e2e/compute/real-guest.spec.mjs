@@ -23,7 +23,7 @@ test('the micro guest is uploaded from this machine', async () => {
   await page.goto(`${server.base}/p/default/images`)
   await page.getByRole('button', { name: 'Upload' }).click()
   await page.getByLabel('File').setInputFiles(bundle)
-  await page.getByLabel('Name').fill('micro')
+  await page.getByLabel(/\bname\b/i).fill('micro')
   await page.getByRole('dialog').getByRole('button', { name: 'Upload' }).click()
   await page.locator('tr[data-name=micro] [data-state=ready]').waitFor()
 })
@@ -31,7 +31,7 @@ test('the micro guest is uploaded from this machine', async () => {
 test('a real guest is launched from the page and answers on its serial console', async () => {
   await page.goto(`${server.base}/p/default/launch`)
   await page.getByText('micro', { exact: true }).first().click()
-  await page.getByLabel('Name').fill('hello')
+  await page.getByLabel(/\bname\b/i).fill('hello')
   await page.getByRole('button', { name: 'Launch hello' }).click()
   await page.waitForURL('**/vms/hello')
   await page.getByRole('main').locator('[data-state=running]').first().waitFor()

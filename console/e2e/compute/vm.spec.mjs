@@ -25,7 +25,7 @@ test('an empty project explains how to create the first VM', async () => {
 test('a VM is launched without an image, and the displayed CLI command does the same', async () => {
   await page.goto(`${server.base}/p/default/launch`)
   await page.getByText('Empty', { exact: true }).click()
-  await page.getByLabel('Name').fill('blank')
+  await page.getByLabel(/\bname\b/i).fill('blank')
   await page.getByText('S', { exact: true }).click()
   const line = await page.getByLabel('Summary').locator('code').innerText()
   assert.equal(line.replace(/\s+/g, ' '), 'novacron vm create blank --cpus 1 --memory 1GiB --disk 10GiB && novacron start blank')
@@ -86,7 +86,7 @@ test('an image is imported from a URL', async () => {
 
 test('the launch form is validated before anything is sent', async () => {
   await page.goto(`${server.base}/p/default/launch`)
-  await page.getByLabel('Name').fill('Not A Name')
+  await page.getByLabel(/\bname\b/i).fill('Not A Name')
   await page.getByRole('button', { name: /^Launch Not/ }).click()
   await page.getByRole('alert').waitFor()
   assert.ok(page.url().endsWith('/launch'))
@@ -95,7 +95,7 @@ test('the launch form is validated before anything is sent', async () => {
 test('a VM is launched, and the page follows it until it runs', async () => {
   await page.goto(`${server.base}/p/default/launch`)
   await page.getByText('debian-12', { exact: true }).first().click()
-  await page.getByLabel('Name').fill('web')
+  await page.getByLabel(/\bname\b/i).fill('web')
   await page.getByText('S', { exact: true }).click()
   await page.getByLabel('Ports').fill('18080:80')
   await page.getByText('novacron launch debian-12 web').waitFor()
@@ -110,7 +110,7 @@ test('a VM is launched, and the page follows it until it runs', async () => {
 test('a port that is in use is refused at its field, naming the VM that uses it', async () => {
   server.expectedErrors = [/status of 4\d\d/]
   await page.goto(`${server.base}/p/default/launch`)
-  await page.getByLabel('Name').fill('web2')
+  await page.getByLabel(/\bname\b/i).fill('web2')
   await page.getByLabel('Ports').fill('18080:80')
   await page.getByRole('button', { name: 'Launch web2' }).click()
   const alert = page.getByRole('alert').filter({ hasText: '18080' })
@@ -200,7 +200,7 @@ test('a volume is created, attached to a running VM, detached, changed and clone
   server.expectedErrors = [/status of 4\d\d/]
   await page.goto(`${server.base}/p/default/volumes`)
   await page.getByRole('button', { name: 'Create a volume' }).click()
-  await page.getByLabel('Name').fill('data')
+  await page.getByLabel(/\bname\b/i).fill('data')
   await page.getByRole('textbox', { name: 'Size' }).fill('1GiB')
   await page.getByRole('button', { name: 'Create', exact: true }).click()
   await state('data').and(page.locator('[data-state=ready]')).waitFor()
@@ -263,7 +263,7 @@ for (const [kind, route, first] of [['network', '/p/default/networks', 'user'], 
   test(`a ${kind} is created and deleted; the default one cannot be deleted`, async () => {
     await page.goto(server.base + route)
     await page.getByRole('button', { name: `Create a ${kind}` }).click()
-    await page.getByLabel('Name').fill('second')
+    await page.getByLabel(/\bname\b/i).fill('second')
     await page.getByRole('button', { name: 'Create', exact: true }).click()
     await page.locator('tr[data-name=second]').waitFor()
     assert.equal(await page.getByRole('button', { name: `Delete ${first}` }).count(), 0)

@@ -20,7 +20,7 @@ test('a VM is launched', async () => {
   await page.goto(`${server.base}/p/default`)
   await page.getByRole('banner').getByRole('link', { name: 'Launch' }).tap()
   await page.getByText('tiny', { exact: true }).first().tap()
-  await page.getByLabel('Name').fill('pocket')
+  await page.getByLabel(/\bname\b/i).fill('pocket')
   await tap('Launch pocket')
   await page.waitForURL('**/vms/pocket')
   await page.getByRole('main').locator('[data-state=running]').first().waitFor()

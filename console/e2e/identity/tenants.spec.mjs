@@ -30,7 +30,7 @@ test('an invited user chooses a password and sees only their own project', async
 
   await page.getByRole('button', { name: /^User/ }).click()
   await page.getByRole('menuitem', { name: 'Sign out' }).click()
-  await page.getByLabel('Name').fill('ana')
+  await page.getByLabel(/\bname\b/i).fill('ana')
   await page.getByLabel('Password').fill(PASSWORD)
   await page.getByRole('button', { name: 'Sign in' }).click()
   await page.waitForURL('**/p/team')

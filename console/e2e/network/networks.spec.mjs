@@ -21,7 +21,7 @@ const cell = async (row, title) => {
 async function createNetwork(name, bridge) {
   await page.getByRole('button', { name: 'Create a network' }).click()
   const dialog = page.getByRole('dialog')
-  await dialog.getByLabel('Name').fill(name)
+  await dialog.getByLabel(/\bname\b/i).fill(name)
   await dialog.getByLabel('Kind').selectOption('bridge')
   await dialog.getByLabel('Bridge').fill(bridge)
   await dialog.getByRole('button', { name: 'Create', exact: true }).click()
@@ -48,7 +48,7 @@ test('an invalid bridge name is reported at its field', async () => {
 test('a VM is launched on a bridge, without ports, and shows MAC and address', async () => {
   await page.goto(`${server.base}/p/default/launch`)
   await page.getByText('Empty', { exact: true }).click()
-  await page.getByLabel('Name').fill('web')
+  await page.getByLabel(/\bname\b/i).fill('web')
   await page.getByLabel('Ports').fill('8080:80')
   await page.getByRole('combobox', { name: 'Network', exact: true }).selectOption({ label: 'lan (bridge br0)' })
   await page.getByText('On bridge br0: the guest gets a LAN address by DHCP').waitFor()

@@ -42,7 +42,7 @@ test('a name that is taken is refused at its field', async () => {
   server.expectedErrors = [/status of 409/]
   await page.goto(`${server.base}/p/default/vms/web/snapshots`)
   await page.getByRole('button', { name: 'Take a snapshot' }).click()
-  await page.getByLabel('Name').fill('before')
+  await page.getByLabel(/\bname\b/i).fill('before')
   await page.getByRole('button', { name: 'Take', exact: true }).click()
   await page.getByRole('dialog').getByRole('alert').getByText(/exists|taken/).first().waitFor()
 })
@@ -99,7 +99,7 @@ test('several VMs are snapshotted from the list', async () => {
   await page.goto(`${server.base}/p/default/vms`)
   await page.getByLabel('Select all VMs').check()
   await page.getByRole('button', { name: 'Snapshot', exact: true }).click()
-  await page.getByLabel('Name').fill('both')
+  await page.getByLabel(/\bname\b/i).fill('both')
   await page.getByRole('button', { name: 'Take', exact: true }).click()
   for (const vm of ['web', 'db']) {
     await page.goto(`${server.base}/p/default/vms/${vm}/snapshots`)

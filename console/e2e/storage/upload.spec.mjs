@@ -47,7 +47,7 @@ async function send(name) {
   await page.getByRole('button', { name: 'Upload' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByLabel('File').setInputFiles(file)
-  await dialog.getByLabel('Name').fill(name)
+  await dialog.getByLabel(/\bname\b/i).fill(name)
   await dialog.getByRole('button', { name: 'Upload' }).click()
 }
 
