@@ -89,7 +89,18 @@ fn meta_data(vm: Uuid, name: &str, settings: &CloudInit) -> Result<String> {
     if let Some(more) = &settings.meta_data {
         all.extend(mapping("meta_data", more)?);
     }
-    yaml(&Value::Object(all))
+    Ok(yaml(&Value::Object(all))?.lines().map(unquote_standard_key).collect())
+}
+
+/// Removes the quotes from a standard meta-data key at the start of `line`, and ends the line.
+/// Guests without cloud-init find these keys by text search.
+fn unquote_standard_key(line: &str) -> String {
+    for key in ["instance-id", "local-hostname", "public-keys"] {
+        if let Some(rest) = line.strip_prefix(&format!("\"{key}\":")) {
+            return format!("{key}:{rest}\n");
+        }
+    }
+    format!("{line}\n")
 }
 
 /// Enables SSH password logins only if the VM has no SSH key.
