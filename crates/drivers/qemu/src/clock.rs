@@ -1,4 +1,4 @@
-//! Sets a guest's clock when its CPUs resume. The clock stands still during a pause and during the
+//! Sets a guest's clock when its CPUs resume. The clock stops during a pause and during the
 //! downtime of a migration.
 
 use std::sync::Arc;

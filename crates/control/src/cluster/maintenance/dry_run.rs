@@ -1,4 +1,4 @@
-//! Dry run of a drain, on a private copy of the state.
+//! Dry run of a drain, on a snapshot whose changes are never committed.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ pub fn dry_run_drain(state: &Snapshot, node: &Object<Node>, now: Time) -> Result
     Ok(PlacementDryRun { summary, vms })
 }
 
-/// A copy of the state in which the node is unschedulable.
+/// A snapshot in which the node is unschedulable.
 fn with_node_unschedulable(state: &Snapshot, node: &Object<Node>, now: Time) -> Result<Snapshot> {
     if node.status.is_in_maintenance() {
         return Ok(state.clone());
