@@ -9,6 +9,10 @@ use serde::Deserialize;
 /// The layer of each crate. `dev-dependencies` are exempt.
 const LAYERS: &[(&str, u8)] = &[
     ("novacron-model", 0),
+    ("novacron-import", 0),
+    ("novacron-ml", 0),
+    ("novacron-proxy", 0),
+    ("novacron-tsdb", 0),
     ("novacron-store", 1),
     ("novacron-driver", 1),
     ("novacron-cli", 1),

@@ -1,0 +1,1 @@
+//! Readers for the VM definitions of other hypervisors.

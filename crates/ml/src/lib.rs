@@ -1,0 +1,1 @@
+//! Models for anomaly detection and forecasting.

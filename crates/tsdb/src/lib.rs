@@ -1,0 +1,1 @@
+//! An embedded time-series store with a `PromQL` engine.
