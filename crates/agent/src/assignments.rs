@@ -143,6 +143,10 @@ fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
             }
         }),
         AgentWork::VmSnapshot => wake_for_snapshot(node, object_key),
+        AgentWork::BackupActor => {
+            wake(node, object_key);
+            Ok(())
+        }
         AgentWork::None => Ok(()),
     };
     if let Err(error) = result {
@@ -215,6 +219,7 @@ pub(crate) fn wake(node: &Arc<Node>, object_key: &Key) {
         AgentWork::VmActor => spawn_actor(node, vm::actor::run(node.clone(), slot)),
         AgentWork::VolumeActor => spawn_actor(node, volume::run(node.clone(), slot)),
         AgentWork::ImageActor => spawn_actor(node, image::run(node.clone(), slot)),
+        AgentWork::BackupActor => spawn_actor(node, crate::backup::run(node.clone(), slot)),
         AgentWork::VmSnapshot | AgentWork::None => drop::<ActorSlot>(slot),
     }
 }

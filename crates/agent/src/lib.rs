@@ -14,6 +14,7 @@
 
 mod actors;
 mod assignments;
+mod backup;
 pub mod cluster;
 pub mod compute;
 pub mod config;

@@ -14,10 +14,10 @@ use utoipa::ToSchema;
 
 use crate::auth::{Caller, join_tokens, tokens};
 use crate::authz::visibility;
-use crate::problem;
 use crate::resource::idempotency::Claim;
 use crate::resource::{Deleted, IfMatch, Operations, RenderedObject, Target, Typed, Written};
 use crate::state::Api;
+use crate::{backup_keys, problem};
 
 /// One resource.
 #[derive(Clone, Copy)]
@@ -49,6 +49,11 @@ impl Row {
         match self.id {
             KindId::Token => tokens::create(api, caller, body, claim).await,
             KindId::JoinToken => join_tokens::create_token(api, caller, body, claim).await,
+            KindId::BackupKey => backup_keys::create(api, caller, project, body, claim).await,
+            KindId::Backup => {
+                backup_keys::ensure_default(api, caller, project, &body).await?;
+                self.ops.create(api, caller, project, body, claim).await
+            }
             _ => self.ops.create(api, caller, project, body, claim).await,
         }
     }

@@ -1,13 +1,17 @@
 //! `POST …/{name}/{verb}`: dispatches a verb and its body to its admission function in `control`.
 
+use novacron_control::backup::restore;
 use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::vm;
 use novacron_control::identity::user;
 use novacron_control::{Admitted, Request, rename, task};
+use novacron_model::backup::restore::BackupRestoreRequest;
 use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{DrainRequest, RenameRequest, StopRequest};
 use novacron_model::tenancy::project;
-use novacron_model::{Error, Kind, KindId, Member, Name, Node, Object, Task, User, Vm};
+use novacron_model::{
+    Backup, BackupKey, Error, Kind, KindId, Member, Name, Node, Object, Task, User, Vm,
+};
 use novacron_store::object;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,6 +40,9 @@ pub async fn perform(
     let command = VerbCommand::read(row.kind, verb.name, body)?;
     if let VerbCommand::ResetPassword(reset) = &command {
         return links::invite(api, caller, target, reset).await;
+    }
+    if let VerbCommand::ExportBackupKey = &command {
+        return crate::backup_keys::export(api, caller, target).await;
     }
     // Tasks are project-scoped, even those for cluster-scoped objects.
     let task_project =
@@ -79,6 +86,9 @@ enum VerbCommand {
     /// Its response holds a secret that admission never sees.
     ResetPassword(ResetPassword),
     Rename(KindId, Name),
+    RestoreBackup(BackupRestoreRequest),
+    /// Its response holds a secret.
+    ExportBackupKey,
     UnlockUser,
     CancelTask,
 }
@@ -121,6 +131,8 @@ impl VerbCommand {
             (Member::KIND, "demote") => Ok(Self::Member(member::demote)),
             (User::KIND, "reset-password") => Ok(Self::ResetPassword(body::strict(body)?)),
             (User::KIND, "unlock") => Ok(Self::UnlockUser),
+            (Backup::KIND, "restore") => Ok(Self::RestoreBackup(body::strict(body)?)),
+            (BackupKey::KIND, "export") => Ok(Self::ExportBackupKey),
             (Task::KIND, "cancel") => Ok(Self::CancelTask),
             _ => Err(Error::internal(format!("verb {verb} of {kind} has no handler")).into()),
         }
@@ -154,8 +166,12 @@ impl VerbCommand {
                 let user = object::expect::<User>(request.state, None, name)?;
                 Ok(user::account::unlock(request, &user)?)
             }
-            Self::ResetPassword(_) => {
-                Err(Error::internal("reset-password is handled separately").into())
+            Self::RestoreBackup(body) => {
+                let backup = object::expect::<Backup>(request.state, scope, name)?;
+                Ok(restore::restore(request, &backup, body)?)
+            }
+            Self::ResetPassword(_) | Self::ExportBackupKey => {
+                Err(Error::internal("the verb is handled separately").into())
             }
             Self::CancelTask => {
                 let target = object::expect::<Task>(request.state, scope, name)?;

@@ -15,6 +15,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 mod aliases;
 mod apply;
 mod args;
+mod backup;
 mod client;
 mod cluster;
 mod completion;
@@ -102,6 +103,12 @@ pub enum Command {
     /// Manage VM disk snapshots and snapshot schedules
     #[command(subcommand)]
     Snapshot(storage::snapshot::SnapshotCommand),
+    /// Back up and restore VMs
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Manage backup repositories: directories and S3 buckets
+    #[command(subcommand)]
+    Repository(backup::repository::RepositoryCommand),
     /// Manage storage pools for volumes and images
     #[command(subcommand)]
     Pool(StandardCommand<novacron_model::Pool>),
@@ -222,6 +229,8 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Group(command) => command.run(&session).await,
         Command::Profile(command) => command.run(&session).await,
         Command::Snapshot(command) => storage::snapshot::run(&session, command).await,
+        Command::Backup(command) => backup::run(&session, command).await,
+        Command::Repository(command) => backup::repository::run(&session, command).await,
         Command::Pool(command) => command.run(&session).await,
         Command::Node(command) => cluster::node::run(&session.for_cluster_scope(), command).await,
         Command::WhatIf(what) => compute::what_if::run(&session, what).await,

@@ -36,7 +36,8 @@ impl<K: Kind> ResourceKind<K> {
 
     /// `VMs`
     pub fn many(&self) -> String {
-        format!("{}s", display_kind(self.kind))
+        let one = display_kind(self.kind);
+        one.strip_suffix("ry").map_or_else(|| format!("{one}s"), |stem| format!("{stem}ries"))
     }
 }
 

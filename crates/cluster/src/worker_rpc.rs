@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use novacron_agent::Secrets;
 use novacron_api::Cluster;
+use novacron_control::backup;
 use novacron_control::cluster::member::was_assigned;
 use novacron_model::compute::vm::firmware_state;
 use novacron_model::compute::vm::migration::LEFT;
@@ -204,18 +205,22 @@ async fn caught_up_store(member: &Member) -> Result<Arc<RaftStore>> {
     store.catch_up().await.then(|| store.clone()).ok_or_else(behind)
 }
 
-/// Decrypts a secret that a VM on the worker needs.
+/// Decrypts a secret that a VM, backup or restore on the worker needs.
 fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     let (node, DecryptRequest { vm, secret }) = parse_request(member, number, body)?;
     let state = member.store()?.snapshot();
     // Compare plaintexts: the secret may have been re-encrypted since the worker read it.
     let decrypt = |secret: &Secret| member.keys.ring.open(secret).ok();
+    let for_backups = backup::secrets::needed_by(&state, vm.as_str(), node.as_str());
+    let for_backups: Vec<String> = for_backups.iter().filter_map(decrypt).collect();
     let vm = vm_on_node(&state, vm.as_str(), node.as_str());
     let prefix = vm.as_ref().map(|vm| firmware_state::prefix(vm.meta.uid));
     let password = vm.and_then(|vm| vm.spec.cloud_init?.password);
     let password = password.as_ref().and_then(decrypt);
     let is_own = |plain: &String| {
-        Some(plain) == password.as_ref() || prefix.as_ref().is_some_and(|it| plain.starts_with(it))
+        for_backups.contains(plain)
+            || Some(plain) == password.as_ref()
+            || prefix.as_ref().is_some_and(|it| plain.starts_with(it))
     };
     decrypt(&secret).filter(is_own).ok_or_else(|| not_own_secret(&node))
 }

@@ -22,6 +22,11 @@
 //! | [`LOST`] = [`OPEN`] | `node#health` | nodes that are lost |
 //! | [`MAINTENANCE`] = [`OPEN`] | `node#maintenance` | nodes being drained or restored |
 //! | [`AWAY`] = node name | `vm#away` | VMs that return to a node after maintenance |
+//! | [`REPOSITORY`] = repository name | backups and backup jobs | users of a repository |
+//! | [`BACKUP_KEY`] = key uid | spec of backups | backups that block key deletion |
+//! | [`BACKUP_OF`] = VM uid | spec of backups | a VM's backups |
+//! | [`BACKUP_ID`] = `project uid/repository/id` | spec of backups | a stored backup |
+//! | [`BACKING_UP`] = VM uid | `backup#location` | the backup that is reading a VM |
 //! | [`USER`] = user uid | spec of tokens | a user's tokens and sessions |
 //! | [`ORGANIZATION`] = organization uid | spec of projects, users, providers | objects that block organization deletion |
 //! | [`PROVIDER`] = provider uid | `user#identity` | a provider's users |
@@ -55,6 +60,11 @@ pub const ORGANIZATION: &str = "organization";
 pub const ROLE: &str = "role";
 pub const PROVIDER: &str = "provider";
 pub const SUBJECT: &str = "subject";
+pub const REPOSITORY: &str = "repository";
+pub const BACKUP_KEY: &str = "backup-key";
+pub const BACKUP_OF: &str = "backup-of";
+pub const BACKUP_ID: &str = "backup-id";
+pub const BACKING_UP: &str = "backing-up";
 
 /// The value of [`TASK`], [`PENDING`], [`LOST`] and [`MAINTENANCE`].
 pub const OPEN: &str = "open";

@@ -1,6 +1,7 @@
 //! The control plane's rules for each resource kind, and the registry that finds them by
 //! [`KindId`]. See `docs/adding-a-resource.md`.
 
+mod backup;
 mod cluster;
 mod compute;
 mod identity;
@@ -44,6 +45,10 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::Role => V::visit::<model::Role>(),
         KindId::Grant => V::visit::<model::Grant>(),
         KindId::Quota => V::visit::<model::Quota>(),
+        KindId::Repository => V::visit::<model::Repository>(),
+        KindId::Backup => V::visit::<model::Backup>(),
+        KindId::BackupKey => V::visit::<model::BackupKey>(),
+        KindId::BackupJob => V::visit::<model::BackupJob>(),
     }
 }
 

@@ -34,6 +34,10 @@ pub enum KindId {
     Role,
     Grant,
     Quota,
+    Repository,
+    Backup,
+    BackupKey,
+    BackupJob,
 }
 
 impl KindId {
@@ -59,6 +63,10 @@ impl KindId {
         Self::Role,
         Self::Grant,
         Self::Quota,
+        Self::Repository,
+        Self::Backup,
+        Self::BackupKey,
+        Self::BackupJob,
     ];
 
     pub const fn info(self) -> &'static KindInfo {
@@ -83,6 +91,10 @@ impl KindId {
             Self::Role => &const { KindInfo::of::<crate::Role>() },
             Self::Grant => &const { KindInfo::of::<crate::Grant>() },
             Self::Quota => &const { KindInfo::of::<crate::Quota>() },
+            Self::Repository => &const { KindInfo::of::<crate::Repository>() },
+            Self::Backup => &const { KindInfo::of::<crate::Backup>() },
+            Self::BackupKey => &const { KindInfo::of::<crate::BackupKey>() },
+            Self::BackupJob => &const { KindInfo::of::<crate::BackupJob>() },
         }
     }
 

@@ -5,6 +5,7 @@
 //! also its stored form (but for [`Secret`]), so a change to any type is a change to stored data:
 //! fields may be added with a default, never renamed or given a new meaning.
 
+pub mod backup;
 pub mod cluster;
 pub mod compute;
 pub mod error;
@@ -26,6 +27,10 @@ pub mod text;
 pub mod units;
 pub mod yaml;
 
+pub use backup::Backup;
+pub use backup::job::BackupJob;
+pub use backup::key::BackupKey;
+pub use backup::repository::Repository;
 pub use cluster::ClusterView;
 pub use cluster::join_string::JoinString;
 pub use cluster::join_token::JoinToken;

@@ -90,6 +90,14 @@ pub enum Action {
     Drain,
     /// Migrates VMs to even out node load.
     Balance,
+    /// Creates a backup of a VM.
+    Backup,
+    /// Reads backups back to find damage.
+    Verify,
+    /// Frees the space of deleted backups.
+    Prune,
+    /// Finds the backups in a repository.
+    Scan,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -210,6 +218,13 @@ pub mod step {
     pub const SWITCHOVER: &str = "handing the guest over";
     pub const FETCH_MEMORY: &str = "fetching the rest of its memory";
     pub const ROLL_BACK: &str = "undoing it";
+    pub const OPEN_REPOSITORY: &str = "opening the repository";
+    pub const CAPTURE_DISKS: &str = "capturing the disks";
+    pub const BACK_UP: &str = "backing up";
+    pub const RESTORE: &str = "restoring";
+    pub const VERIFY: &str = "verifying";
+    pub const PRUNE: &str = "pruning";
+    pub const SCAN: &str = "scanning";
 }
 
 impl TaskSpec {

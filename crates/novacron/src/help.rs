@@ -17,6 +17,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("VM lifecycle", "start stop restart reset pause resume migrate"),
     ("Guest access", "console screen exec ssh file"),
     ("Storage", "volume image snapshot pool"),
+    ("Backup", "backup repository"),
     ("Network", "network"),
     ("Cluster and scheduling", "cluster node group profile explain what-if state"),
     ("Monitoring", "top logs task events audit history"),
@@ -44,6 +45,15 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("volume create", &["data --size 20GiB", "root --image debian --pool fast"]),
     ("image import", &["debian/12", "./disk.qcow2 --name legacy"]),
     ("snapshot create", &["web before-upgrade"]),
+    (
+        "repository create",
+        &[
+            "vault --path /srv/backups",
+            "offsite --s3 https://s3.example.com/backups --access-key-id novacron",
+        ],
+    ),
+    ("backup create", &["web --repository vault"]),
+    ("backup restore", &["nightly --as web-2 --start", "nightly --in-place"]),
     ("cluster token create", &["--ttl 2h", "--role worker --uses 10"]),
     ("server", &["--config novacron.toml", "--name n1 --advertise 10.0.0.1", "--sim 3"]),
     ("role grant", &["member --user ana --project team", "admin --user ana --organization acme"]),

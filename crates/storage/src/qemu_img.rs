@@ -1,6 +1,7 @@
 //! Runs `qemu-img` with explicit formats and with limits on memory, CPU, output size and time. The
 //! process is killed if its caller is cancelled or the daemon dies. Errors include its output.
 
+mod bitmaps;
 mod flatten;
 
 use std::ffi::{OsStr, OsString};
@@ -20,6 +21,7 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 use uuid::Uuid;
 
+pub use self::bitmaps::StoredBitmap;
 pub use self::flatten::Layers;
 use super::qcow2::check_names;
 use super::{BackingImage, Percent, io_error, layers};
@@ -210,6 +212,7 @@ impl QemuImg {
     /// the header last, so a crash leaves either the old size or the new one.
     pub async fn grow(&self, path: &Path, size: Bytes) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), true)?;
+        self.remove_bitmaps(path, |bitmap| !bitmap.consistent).await?;
         let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
         // Allow for the tables of the new part; snapshots keep their own tables as well.
         let output = now.saturating_add(size.0 / 1000).saturating_add(64 << 20);

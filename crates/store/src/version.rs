@@ -25,6 +25,8 @@ pub const HOTPLUG: u32 = 4;
 pub const FIRMWARE_STATE: u32 = 4;
 /// Added VHD, VDI, QED, QCOW, Parallels and OVA as values of an image's format.
 pub const MORE_IMAGE_FORMATS: u32 = 4;
+/// Added backups of VMs, with their repositories, keys and jobs.
+pub const BACKUPS: u32 = 4;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

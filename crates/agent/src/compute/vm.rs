@@ -24,7 +24,7 @@ mod outcome;
 mod platform;
 mod policy;
 mod running;
-mod snapshot;
+pub(crate) mod snapshot;
 mod stopped;
 pub(crate) mod storage_migration;
 mod tuning;

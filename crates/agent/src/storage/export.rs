@@ -98,6 +98,9 @@ fn reread(state: &Snapshot, key: &Key, requested: &Object<Volume>) -> Result<Obj
 }
 
 fn check_ready(volume: &Object<Volume>) -> Result<()> {
+    if volume.status.unfinished_restore().is_some() {
+        return Err(Error::conflict(format!("volume \"{}\" is being restored", volume.name())));
+    }
     if volume.status.data.as_ref().is_some_and(|data| data.ready.is_some()) {
         return Ok(());
     }

@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use crate::actors::ActorSlot;
 use crate::assignments;
+use crate::backup::restore;
 use crate::node::{Node, project_of};
 use crate::report;
 use crate::storage::image::replicate;
@@ -29,6 +30,7 @@ const SECTION: &str = "data";
 pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
     let data = volume.status.data.as_ref();
     volume.meta.deleting.is_none()
+        && restore::pending_in_place(volume).is_none()
         && data.is_some_and(|data| {
             data.ready.is_some()
                 && data.observed_generation >= volume.meta.generation
@@ -78,6 +80,10 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
     }
     if volume.meta.deleting.is_some() {
         return delete(node, slot, &state, &volume).await;
+    }
+    if let Some(source) = restore::pending_in_place(&volume) {
+        restore::in_place(node, slot.object_key(), &volume, source).await?;
+        return Ok(Next::Idle);
     }
     create_volume(node, slot, &state, &volume).await
 }
@@ -201,6 +207,9 @@ async fn ensure(
             let result = pool.ensure_volume(&request).await;
             node.progress.pause(uid);
             result?;
+            if !restore::fill_new(node, slot.object_key(), volume).await? {
+                return Ok(Ensured::Later(Next::Idle));
+            }
         } else {
             match volume_clone::clone_volume(node, slot, pool.as_ref(), volume, &request).await? {
                 Copied::Complete => {}

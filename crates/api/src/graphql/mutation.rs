@@ -155,6 +155,7 @@ fn verb(row: Row, verb: &'static Verb, components: Components) -> Field {
         VerbResponse::Task => object_name(Task::KIND),
         VerbResponse::Object => object.clone(),
         VerbResponse::Link => "SignInLink".to_owned(),
+        VerbResponse::BackupKey => "ExportedBackupKey".to_owned(),
     };
     let name = camel(&format!("{}{object}", verb.name));
     let field = Field::new(name, TypeRef::named_nn(result_type), move |ctx| {

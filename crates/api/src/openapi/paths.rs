@@ -201,6 +201,7 @@ fn verb(row: &Row, verb: &Verb) -> Operation {
             operation.json_response(200, "The updated object.", &object_name(row.kind))
         }
         VerbResponse::Link => operation.json_response(201, "The single-use link.", "SignInLink"),
+        VerbResponse::BackupKey => operation.json_response(200, "The key.", "ExportedBackupKey"),
     };
     operation.problems(&[404, 409, 422, 501, 507])
 }

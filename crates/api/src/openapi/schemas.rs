@@ -113,6 +113,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<BeginSignIn>(&mut found);
     collect::<SignInAttempt>(&mut found);
     collect::<SignInLink>(&mut found);
+    collect::<novacron_model::backup::key::ExportedBackupKey>(&mut found);
     collect::<Session>(&mut found);
     collect::<RefreshSession>(&mut found);
     collect::<ChangePassword>(&mut found);

@@ -140,11 +140,11 @@ pub async fn verb(
     let rendered = verbs::perform(api, caller, &row, verb, call.target(), body).await?;
     let status = match verb.response {
         VerbAnswer::Task => StatusCode::ACCEPTED,
-        VerbAnswer::Object => StatusCode::OK,
+        VerbAnswer::Object | VerbAnswer::BackupKey => StatusCode::OK,
         VerbAnswer::Link => StatusCode::CREATED,
     };
     let mut response = object(status, &rendered);
-    if verb.response == VerbAnswer::Link {
+    if matches!(verb.response, VerbAnswer::Link | VerbAnswer::BackupKey) {
         let private = HeaderValue::from_static("no-store");
         response.headers_mut().insert(header::CACHE_CONTROL, private);
     }

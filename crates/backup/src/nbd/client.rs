@@ -14,7 +14,9 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 use super::client_handshake::{Export, negotiate};
-use super::protocol::{BASE_ALLOCATION, Request, STATE_DIRTY, STATE_ZERO, command, send};
+use super::protocol::{
+    BASE_ALLOCATION, Request, STATE_DIRTY, STATE_HOLE, STATE_ZERO, command, send,
+};
 use super::replies::{Outstanding, Reply};
 use crate::block::{checked_range, push_merged};
 use crate::{BlockSource, Error, Result};
@@ -69,6 +71,15 @@ impl NbdClient {
             .bitmap_context
             .ok_or_else(|| Error::Invalid("the NBD connection has no dirty bitmap".into()))?;
         self.select_ranges(context, 0..self.export.size, |flags| flags & STATE_DIRTY != 0).await
+    }
+
+    /// The parts of `range` that are neither zeros nor holes. A hole may still hold data.
+    pub async fn data_ranges(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
+        let is_data = |flags: u32| flags & (STATE_HOLE | STATE_ZERO) == 0;
+        match self.export.contexts.get(BASE_ALLOCATION) {
+            Some(id) => self.select_ranges(*id, range, is_data).await,
+            None => Ok(vec![range]),
+        }
     }
 
     async fn select_ranges(

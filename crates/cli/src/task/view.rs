@@ -64,7 +64,12 @@ impl TaskView {
 
     /// `start VM "web"`
     pub fn description(&self) -> String {
-        let verb = if self.spec.action == "snapshot" { "take" } else { &self.spec.action };
+        let verb = match self.spec.action.as_str() {
+            "snapshot" => "take",
+            "backup" => "create",
+            "verify" | "prune" | "scan" => "run",
+            other => other,
+        };
         format!("{verb} {}", format_target(&self.spec.target))
     }
 

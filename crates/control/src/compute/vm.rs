@@ -28,6 +28,7 @@ mod create;
 mod delete;
 mod disks;
 mod finalise;
+mod from_backup;
 mod guest_agent;
 mod ha;
 mod hardware;
@@ -43,6 +44,7 @@ mod update;
 
 pub use attach::{attach, detach};
 pub use clone::clone;
+pub(crate) use from_backup::create_from_backup;
 pub use migrate::migrate;
 pub use power::{pause, reset, restart, restore, resume, start, stop};
 pub(crate) use power::{set_run_state, stop_order};

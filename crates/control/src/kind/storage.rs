@@ -61,7 +61,11 @@ impl Controlled for Volume {
             references: Some(volume_references),
             follow_from_index: false,
             assignment: Some(|key| Some(key::section(key, LOCATION))),
-            writes: &[("data", Write::Assigned), (key::CLEANED, Write::Assigned)],
+            writes: &[
+                ("data", Write::Assigned),
+                ("restored", Write::Assigned),
+                (key::CLEANED, Write::Assigned),
+            ],
         }),
     };
 }
@@ -186,6 +190,7 @@ fn add_founder(state: &Snapshot, view: &mut NodeView, pool: &str) {
 fn volume_references(state: &Snapshot, key: &str, references: &mut References) {
     let Ok(Some(volume)) = object::by_key::<Volume>(state, key) else { return };
     references.add_project(&volume);
+    crate::backup::secrets::add_references(state, key, references);
     references.add_indexed(row(index::COPIES, &volume.meta.uid));
     if let Some(image) = &volume.spec.image {
         references.follow::<Image>(image.as_str());

@@ -114,6 +114,7 @@ pub(super) fn rename_snapshot(
 fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object<Snapshot>>> {
     check_not_deleting_or_migrating(vm)?;
     changes.require_no_waiters(vm)?;
+    crate::backup::require_no_running_backup(changes.state, &mut changes.txn, vm)?;
     let (state, uid) = (changes.state, vm.meta.uid.to_string());
     if let Some(left) = vm.status.left.first() {
         return Err(busy(vm, &format!("waits for node \"{}\" to clean up", left.node)));
@@ -155,6 +156,7 @@ fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object
 /// Moves a volume, and updates the source of the volumes that were copied from it.
 fn move_volume(changes: &mut Changes<'_>, volume: &Object<Volume>, new: &str) -> Result<()> {
     check_not_deleting(volume)?;
+    crate::backup::restore::check_complete(volume)?;
     if volume.status.state == VolumeState::Creating {
         return Err(busy(volume, "is still being created"));
     }

@@ -274,6 +274,7 @@ pub fn awaited_by(state: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
     let volumes = disks
         .into_iter()
         .filter_map(|disk| object::get::<Volume>(state, scope, disk.volume?.as_str()).ok()?);
-    let mut copies = volumes.filter(|volume| volume.status.copying.is_some());
+    let mut copies = volumes
+        .filter(|volume| volume.status.copying.is_some() || volume.status.restoring.is_some());
     copies.next().map(|volume| volume.meta.uid)
 }

@@ -74,6 +74,7 @@ pub(crate) fn take(
     check_snapshot_support(request.state, vm)?;
     let project = request.project_ref()?;
     require_unchanged(txn, Some(project.uid), vm);
+    crate::backup::restore::check_disks_complete(request.state, &project, vm)?;
     let meta = request.new_meta::<Snapshot>(txn, draft)?;
     let spec = SnapshotSpec { vm: Name::new(vm.name())?, parent: parent(request.state, vm) };
     let snapshot = Object::<Snapshot> { meta, spec, status: SnapshotStatus::default() };

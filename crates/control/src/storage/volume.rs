@@ -360,6 +360,9 @@ pub(crate) fn plan(state: &Snapshot, volume_key: &str) -> Result<Plan> {
             storage_placement::finalise(state, &volume, volume_key, &volume.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
+    if let Some(txn) = crate::backup::restore::finish(state, volume_key, &volume) {
+        return Ok(Plan::commit(txn));
+    }
     if let Some(location) = location {
         let txn = match volume_copy::finish(volume_key, &volume) {
             Some(txn) => Some(txn),

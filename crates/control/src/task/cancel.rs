@@ -2,7 +2,9 @@
 
 use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::task::Action;
-use novacron_model::{Error, Image, Kind, Node, Object, Result, Snapshot, Task, Vm, Volume, key};
+use novacron_model::{
+    Backup, BackupJob, Error, Image, Kind, Node, Object, Result, Snapshot, Task, Vm, Volume, key,
+};
 use novacron_store::{Key, Precondition, Txn, object};
 
 use super::goal;
@@ -11,7 +13,7 @@ use crate::cluster::maintenance;
 use crate::compute::{migration, vm};
 use crate::events::display_ref;
 use crate::index::OPEN;
-use crate::storage::{image, storage_placement, volume};
+use crate::storage::{image, storage_placement, volume, volume_copy};
 
 /// Requests cancellation. The task ends once its work is rolled back.
 pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted> {
@@ -58,6 +60,13 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
             delete_target::<Image>(request, txn, task)
         }
         (Action::Snapshot, Snapshot::KIND) => delete_target::<Snapshot>(request, txn, task),
+        (Action::Backup, Backup::KIND) => {
+            if let Some(backup) = target::<Backup>(request, task)? {
+                volume_copy::require_no_copies(request.state, txn, &backup)?;
+            }
+            delete_target::<Backup>(request, txn, task)
+        }
+        (_, BackupJob::KIND) => delete_target::<BackupJob>(request, txn, task),
         (Action::Start, Vm::KIND) => revert_run_state(request, txn, task, Run::Stopped),
         (Action::Stop, Vm::KIND) => revert_run_state(request, txn, task, Run::Running),
         (Action::Drain | Action::Restore, Node::KIND) => {

@@ -112,7 +112,7 @@ pub(crate) fn of_snapshot(
 /// The action as a noun in sentences.
 pub(super) fn noun(action: Action) -> &'static str {
     match action {
-        Action::Create => "creation",
+        Action::Create | Action::Backup => "creation",
         Action::Start => "start",
         Action::Stop => "stop",
         Action::Restart => "restart",
@@ -129,6 +129,9 @@ pub(super) fn noun(action: Action) -> &'static str {
         Action::Migrate => "migration",
         Action::Drain => "drain",
         Action::Balance => "balance",
+        Action::Verify => "verification",
+        Action::Prune => "prune",
+        Action::Scan => "scan",
     }
 }
 
@@ -151,7 +154,8 @@ pub(crate) fn evaluate_target<K: Kind>(
             ))),
         });
     };
-    let is_creation = matches!(spec.action, Action::Create | Action::Import | Action::Snapshot);
+    let is_creation =
+        matches!(spec.action, Action::Create | Action::Import | Action::Snapshot | Action::Backup);
     Ok(match target.meta.deleting {
         _ if spec.action == Action::Delete => Verdict::Wait,
         _ if spec.cancel && is_creation => Verdict::Wait,

@@ -137,6 +137,7 @@ pub async fn capability_names_match_accessors(fixture: &dyn Fixture) {
         ("post_copy", driver.post_copy().is_some()),
         ("bridges", driver.bridges().is_some()),
         ("affinity", driver.affinity().is_some()),
+        ("backups", driver.backups().is_some()),
     ];
     let capabilities = driver.capabilities();
     for (name, present) in offered {

@@ -5,6 +5,7 @@
 //! idempotent. Guests outlive the process that started them; a stored [`Handle`] finds the guest
 //! again. The `contract` feature provides the test suite that every driver must pass.
 
+pub mod backup;
 mod capability;
 #[cfg(feature = "contract")]
 pub mod contract;
@@ -152,6 +153,11 @@ pub trait Hypervisor: Send + Sync + 'static {
     }
 
     fn metrics(&self) -> Option<&dyn Metrics> {
+        None
+    }
+
+    /// Backup and restore of disks.
+    fn backups(&self) -> Option<&dyn backup::Backups> {
         None
     }
 

@@ -23,6 +23,7 @@
 
 mod affinity;
 mod agent;
+mod backup;
 mod bridges;
 mod cgroup;
 mod clock;
@@ -92,7 +93,7 @@ use vm_state::VmStateDir;
 
 /// The name of this driver in handles and node reports.
 pub const DRIVER: &str = "qemu";
-const CAPABILITIES: [&str; 11] = [
+const CAPABILITIES: [&str; 12] = [
     "control",
     "serial",
     "screen",
@@ -104,6 +105,7 @@ const CAPABILITIES: [&str; 11] = [
     "figures",
     "migration",
     "affinity",
+    "backups",
 ];
 /// Offered only if this process has the required privileges.
 const BRIDGES: &str = "bridges";
@@ -425,6 +427,10 @@ impl Hypervisor for QemuHypervisor {
     }
 
     fn freeze(&self) -> Option<&dyn Freeze> {
+        Some(self)
+    }
+
+    fn backups(&self) -> Option<&dyn novacron_driver::backup::Backups> {
         Some(self)
     }
 

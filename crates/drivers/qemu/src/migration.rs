@@ -76,12 +76,13 @@ impl Migration for QemuHypervisor {
         let mirrors = guest.mirrors().await?;
         guest.keep_in_sync(&mirrors).await;
         let with_disks = !mirrors.is_empty();
+        let has_bitmaps = guest.remove_inconsistent_bitmaps().await?;
         let capabilities = [
             ("return-path", true),
             ("auto-converge", params.auto_converge),
             ("pause-before-switchover", with_disks),
-            // The bitmaps of shared disks are handed over inside the disk files.
-            ("dirty-bitmaps", with_disks),
+            // Only a shared qcow2 file could hand its bitmaps over by itself.
+            ("dirty-bitmaps", has_bitmaps),
         ];
         let bandwidth = params.bandwidth.map_or(BANDWIDTH, |limit| limit.0.min(BANDWIDTH));
         let limits = json!({

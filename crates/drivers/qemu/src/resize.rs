@@ -20,6 +20,7 @@ impl OnlineResize for QemuHypervisor {
         if now >= size {
             return Ok(Some(now));
         }
+        guest.remove_inconsistent_bitmaps().await?;
         let resized = guest.call("block_resize", json!({"node-name": node, "size": size.0})).await;
         resized.map_err(|error| {
             if io_error::is_no_space(&error.message) { io_error::full(path) } else { error }

@@ -52,6 +52,10 @@ impl Snapshots for QemuHypervisor {
                 return Err(snapshot_missing(drive, tag));
             }
         }
+        // A rollback changes blocks without marking them dirty.
+        for drive in drives {
+            self.image_tool().remove_bitmaps(&drive.path, |_| true).await?;
+        }
         for (restored, drive) in drives.iter().enumerate() {
             let done = self.snapshot_command("-a", drive, tag).await;
             done.map_err(|error| half_restored(error, &drives[..restored], &drives[restored..]))?;

@@ -5,6 +5,7 @@
 //! ([`SimWorld::crash`], [`SimWorld::fill_disk`], …). Nothing is written to disk.
 
 mod agent;
+mod backup;
 mod disks;
 mod font;
 mod freeze;
@@ -39,7 +40,7 @@ pub use world::SimWorld;
 const SNAPSHOT_SIZE: Bytes = Bytes(1 << 20);
 /// The name of this driver in handles and node reports.
 pub const DRIVER: &str = "sim";
-const CAPABILITIES: [&str; 13] = [
+const CAPABILITIES: [&str; 14] = [
     "control",
     "serial",
     "screen",
@@ -53,6 +54,7 @@ const CAPABILITIES: [&str; 13] = [
     "post_copy",
     "bridges",
     "affinity",
+    "backups",
 ];
 
 /// The [`Hypervisor`] that runs the guests of a [`SimWorld`].
@@ -168,6 +170,10 @@ impl Hypervisor for SimHypervisor {
     }
 
     fn freeze(&self) -> Option<&dyn Freeze> {
+        Some(self)
+    }
+
+    fn backups(&self) -> Option<&dyn novacron_driver::backup::Backups> {
         Some(self)
     }
 

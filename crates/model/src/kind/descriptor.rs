@@ -135,6 +135,8 @@ pub enum AgentWork {
     VmActor,
     VolumeActor,
     ImageActor,
+    /// For repositories, backups and backup jobs.
+    BackupActor,
     /// The actor of the snapshot's VM does the work.
     VmSnapshot,
 }

@@ -65,6 +65,8 @@ pub enum VerbResponse {
     Object,
     /// 201 and a single-use link.
     Link,
+    /// 200 and a backup key in plain text.
+    BackupKey,
 }
 
 /// Adds a type's schema and those it refers to.

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::backup::restore::{RestoreProgress, VolumeRestore};
 use crate::error::Error;
 use crate::kind::{
     AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
@@ -144,6 +145,13 @@ pub struct VolumeStatus {
     /// the volume controller removes it when the copy is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copying: Option<Copying>,
+    /// The backup that the volume is being restored from. Writer: admission; the volume controller
+    /// removes it when the volume is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restoring: Option<VolumeRestore>,
+    /// Writer: the agent of `location.node`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<RestoreProgress>,
     /// Which node holds it. Writer: the volume controller, once.
     #[serde(default)]
     pub location: Option<Location>,

@@ -65,6 +65,9 @@ fn readiness(
     if status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
         return Disks::Failed(format!("volume \"{name}\" is stored on another node"));
     }
+    if status.unfinished_restore().is_some() {
+        return Disks::Waiting(format!("volume \"{name}\" is being restored from a backup"));
+    }
     if let Some(copy) = volume_clone::in_progress(state, volume) {
         return Disks::Waiting(format!("volume \"{name}\" is being copied into \"{copy}\""));
     }

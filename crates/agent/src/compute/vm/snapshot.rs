@@ -111,7 +111,7 @@ async fn take_live(
 }
 
 /// Checks that the last guest shut down cleanly, leaving its file systems consistent.
-fn check_clean_shutdown(runtime: &Runtime) -> Result<()> {
+pub(crate) fn check_clean_shutdown(runtime: &Runtime) -> Result<()> {
     let unclean = |exit: &Exit| match exit.cause {
         ExitCause::Guest => false,
         // A requested stop has a detail only if it was forced.

@@ -24,8 +24,7 @@ use crate::cluster::member::version;
 use crate::compute::scheduler::{self, Assignment, PlacementConstraints};
 use crate::compute::{capacity, migration};
 use crate::events::display_ref;
-use crate::index;
-use crate::task;
+use crate::{backup, index, task};
 
 /// The allowed downtime limits. No network could meet a shorter one.
 const DOWNTIME_MS: std::ops::RangeInclusive<u64> = 1..=60_000;
@@ -46,6 +45,9 @@ pub fn migrate(
     check_limits(body)?;
     let from = node(vm).ok_or_else(|| refused(vm, "has not been placed on a node yet"))?;
     let project = request.project_ref()?;
+    let mut no_backup = Txn::new();
+    backup::require_no_running_backup(request.state, &mut no_backup, vm)?;
+    backup::restore::check_disks_complete(request.state, &project, vm)?;
     let live = is_moved_live(request.state, vm)?;
     let mut constraints =
         scheduler::migration_constraints(request.state, &project, vm, body.pool.as_ref())?;
@@ -56,16 +58,14 @@ pub fn migrate(
     let mut sized = vm.clone();
     (sized.spec.cpus, sized.spec.memory) = (needs.cpus, needs.memory);
     let to = choose_target(request.state, &sized, &constraints, body)?;
-    if !live && constraints.local.is_empty() {
-        return move_stopped(request, &project, vm, &to, &constraints);
-    }
-    start_migration(
-        request,
-        &project,
-        vm,
-        &to,
-        &MigrationLimits { body, constraints: &constraints, live },
-    )
+    let mut admitted = if !live && constraints.local.is_empty() {
+        move_stopped(request, &project, vm, &to, &constraints)?
+    } else {
+        let limits = MigrationLimits { body, constraints: &constraints, live };
+        start_migration(request, &project, vm, &to, &limits)?
+    };
+    admitted.txn.merge(no_backup);
+    Ok(admitted)
 }
 
 fn check_limits(body: &MigrateRequest) -> Result<()> {

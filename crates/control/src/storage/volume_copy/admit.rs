@@ -31,6 +31,7 @@ pub(crate) fn resolve_source(
             .hint("list volumes with `novacron volume list`")
     })?;
     check_not_deleting(&found).map_err(|error| error.at(&field))?;
+    crate::backup::restore::check_complete(&found).map_err(|error| error.at(&field))?;
     if let Some(error) = failure(&found) {
         return Err(error.at(field));
     }

@@ -1,0 +1,156 @@
+//! The node's part of backups: the actors of repositories, backups and backup jobs, and restores.
+//!
+//! Keys and credentials are decrypted for one piece of work and dropped with it.
+
+mod bitmaps;
+mod create;
+mod delete;
+mod disks;
+mod job;
+mod metadata;
+mod repository;
+pub(crate) mod restore;
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_backup::Transfer;
+use novacron_driver::backup::Backups;
+use novacron_model::storage::volume::Location;
+use novacron_model::task::Live;
+use novacron_model::{Backup, Bytes, Code, Error, Kind, KindId, Object, Result, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use crate::actors::ActorSlot;
+use crate::node::Node;
+use crate::report;
+
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// How often running work publishes its progress and checks whether it is still wanted.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const LOCATION: &str = "location";
+
+/// The actor of a repository, backup or backup job. It retries until its result is stored.
+pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
+    let mut backoff = BACKOFF_MIN;
+    while !node.shutdown.is_cancelled() {
+        slot.clear_wakeup();
+        match reconcile(&node, slot.object_key()).await {
+            Ok(()) if slot.try_release() => return,
+            Ok(()) => backoff = BACKOFF_MIN,
+            Err(error) => {
+                tracing::warn!(key = %slot.object_key(), %error, "backup work failed; retrying");
+                tokio::select! {
+                    () = node.shutdown.cancelled() => return,
+                    () = sleep(backoff) => {}
+                    () = slot.wait_for_wakeup() => {}
+                }
+                backoff = (backoff * 2).min(BACKOFF_MAX);
+            }
+        }
+    }
+}
+
+async fn reconcile(node: &Node, key: &Key) -> Result<()> {
+    let state = node.store.snapshot();
+    if !is_assigned(node, &state, key) {
+        return Ok(());
+    }
+    match KindId::of_key(key.as_str()) {
+        Some(KindId::Repository) => repository::initialize(node, &state, key).await,
+        Some(KindId::BackupJob) => Box::pin(job::run(node, &state, key)).await,
+        _ => match object::by_key::<Backup>(&state, key.as_str())? {
+            Some(backup) if backup.meta.deleting.is_some() => delete::run(node, key, &backup).await,
+            Some(backup) if backup.status.is_unfinished() => {
+                Box::pin(create::run(node, key, &backup)).await
+            }
+            _ => Ok(()),
+        },
+    }
+}
+
+fn is_assigned(node: &Node, state: &Snapshot, key: &Key) -> bool {
+    let location = object::section::<Location>(state, key.as_str(), LOCATION);
+    location.ok().flatten().is_some_and(|location| location.node == node.config.node)
+}
+
+/// The object, if it still exists, is assigned here and is not being deleted.
+fn current<K: Kind>(node: &Node, state: &Snapshot, key: &Key, uid: Uuid) -> Option<Object<K>> {
+    let found = object::by_key::<K>(state, key.as_str()).ok()??;
+    (found.meta.uid == uid && found.meta.deleting.is_none() && is_assigned(node, state, key))
+        .then_some(found)
+}
+
+/// Runs `work` while `is_wanted` holds and the agent is running; `None` if it was dropped.
+async fn run_while<T>(
+    node: &Node,
+    is_wanted: impl Fn(&Snapshot) -> bool,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let unwanted = async {
+        while is_wanted(&node.store.snapshot()) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = node.shutdown.cancelled() => None,
+        () = unwanted => None,
+        result = work => Some(result),
+    }
+}
+
+/// Runs `work` and publishes the bytes done and in total that `measure` returns.
+async fn with_progress<T>(
+    node: &Node,
+    (uid, step): (Uuid, &str),
+    measure: impl Fn() -> (u64, u64),
+    work: impl Future<Output = T>,
+) -> T {
+    let mut work = Box::pin(work);
+    loop {
+        let (done, total) = measure();
+        node.progress.set(uid, Live::at(step, done, total));
+        tokio::select! {
+            result = &mut work => return result,
+            () = sleep(POLL_INTERVAL) => {}
+        }
+    }
+}
+
+fn transfer(bandwidth: Option<Bytes>) -> Transfer {
+    let bandwidth_limit = bandwidth.and_then(|limit| NonZeroU64::new(limit.0));
+    Transfer { bandwidth_limit, ..Transfer::default() }
+}
+
+/// Commits a report, unless the object has been assigned to another node since `state`.
+async fn commit(node: &Node, state: &Snapshot, key: &Key, mut txn: Txn) -> Result<()> {
+    if !is_assigned(node, state, key) {
+        return Ok(());
+    }
+    txn.preconditions.push(report::unchanged(state, &key::section(key.as_str(), LOCATION)));
+    node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))
+}
+
+fn driver(node: &Node) -> Result<&dyn Backups> {
+    let missing = || Error::unsupported("this node's driver cannot back up or restore disks");
+    node.config.hypervisor.backups().ok_or_else(missing)
+}
+
+/// Converts an error of the engine. Only the codes `Unavailable` and `StorageFull` are retried.
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
+fn engine_error(error: novacron_backup::Error) -> Error {
+    use novacron_backup::Error as Engine;
+    let code = match error {
+        Engine::Full(_) => Code::StorageFull,
+        Engine::Invalid(_) => Code::Invalid,
+        Engine::NewerFormat(_) => Code::Unsupported,
+        Engine::WrongKey(_) | Engine::NotFound(_) | Engine::Damaged(_) => Code::Conflict,
+        _ => Code::Unavailable,
+    };
+    Error::new(code, error.to_string())
+}

@@ -1,0 +1,123 @@
+//! A VM's disks as sources of a backup.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use novacron_backup::nbd::NbdClient;
+use novacron_backup::{BlockSource, DiskInput, Incremental};
+use novacron_driver::backup::{DiskFile, NbdExport};
+use novacron_model::{Error, Name, Object, Result, Vm, Volume};
+use novacron_store::{Key, Snapshot};
+use uuid::Uuid;
+
+use super::bitmaps::Base;
+use crate::compute::vm::machine;
+use crate::node::Node;
+use crate::storage::volume::backing;
+
+pub(super) struct SourceDisk {
+    pub name: Name,
+    pub vm_uid: Uuid,
+    pub volume: Object<Volume>,
+    pub file: DiskFile,
+}
+
+pub(super) async fn of_vm(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    vm: &Object<Vm>,
+) -> Result<Vec<SourceDisk>> {
+    let mut disks = Vec::new();
+    for (disk, volume) in vm.spec.disks.iter().zip(machine::volumes(state, key, &vm.spec.disks)?) {
+        let status = &volume.status;
+        let is_ready = status.data.as_ref().is_some_and(|data| data.ready.is_some());
+        if !is_ready || status.unfinished_restore().is_some() {
+            return Err(Error::conflict(format!("volume \"{}\" is not ready", volume.name())));
+        }
+        let file = file_of(node, state, key, &volume).await?;
+        disks.push(SourceDisk { name: disk.name.clone(), vm_uid: vm.meta.uid, volume, file });
+    }
+    Ok(disks)
+}
+
+/// `key` is that of any object in the volume's project.
+pub(super) async fn file_of(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    volume: &Object<Volume>,
+) -> Result<DiskFile> {
+    let (pool, format) = (node.pool(state, volume.spec.pool.as_str()).await?, volume.spec.format);
+    let backing = backing(node, state, key, &volume.spec).await?;
+    let path = pool.volume(volume.meta.uid, format).await?;
+    Ok(DiskFile { path, format, backing: backing.map(|image| (image.path, image.format)) })
+}
+
+/// Connects to a disk's exports and reads its dirty bitmap.
+pub(super) async fn connect(
+    name: &Name,
+    base: Base,
+    (view, bitmap): (NbdExport, Option<String>),
+    current: Option<NbdExport>,
+) -> novacron_backup::Result<DiskInput> {
+    let view = NbdClient::connect(view.stream, &view.name, bitmap.as_deref()).await?;
+    let current = match current {
+        Some(export) => Some(NbdClient::connect(export.stream, &export.name, None).await?),
+        None => None,
+    };
+    let incremental = match base {
+        Base::Bitmap(name) => {
+            Some(Incremental { parent: name.backup.to_string(), dirty: view.dirty_ranges().await? })
+        }
+        Base::Rescan(_) => None,
+    };
+    Ok(DiskInput { name: name.to_string(), source: Arc::new(View { view, current }), incremental })
+}
+
+/// A disk at the instant of the backup.
+struct View {
+    view: NbdClient,
+    current: Option<NbdClient>,
+}
+
+#[async_trait]
+impl BlockSource for View {
+    fn size(&self) -> u64 {
+        self.view.size()
+    }
+
+    async fn read_at(&self, offset: u64, length: usize) -> novacron_backup::Result<bytes::Bytes> {
+        self.view.read_at(offset, length).await
+    }
+
+    /// Data of the instant is either still on the disk, or was copied to scratch space before the
+    /// guest discarded it. The order of the two queries ensures that one of them sees it.
+    async fn allocated(&self, range: Range<u64>) -> novacron_backup::Result<Vec<Range<u64>>> {
+        let Some(current) = &self.current else { return self.view.allocated(range).await };
+        let mut ranges = current.allocated(range.clone()).await?;
+        ranges.extend(self.view.data_ranges(range).await?);
+        Ok(union(ranges))
+    }
+}
+
+fn union(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    ranges.sort_by_key(|range| range.start);
+    ranges.dedup_by(|next, kept| {
+        let touches = next.start <= kept.end;
+        if touches {
+            kept.end = kept.end.max(next.end);
+        }
+        touches
+    });
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn overlapping_ranges_are_merged() {
+        assert_eq!(super::union(vec![8..9, 0..6, 2..3, 6..7]), [0..7, 8..9]);
+    }
+}

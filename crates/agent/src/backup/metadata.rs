@@ -1,0 +1,49 @@
+//! The description of a VM backup inside the repository, from which another cluster can list and
+//! restore it.
+
+use std::collections::BTreeMap;
+
+use novacron_backup::{Manifest, Namespace};
+use novacron_model::backup::{BackupData, VmDefinition};
+use novacron_model::{Bytes, Error, Name, Result};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::engine_error;
+
+/// The attachment that holds the [`VmDefinition`].
+pub(super) const DEFINITION: &str = "definition.json";
+/// The attachment that holds the driver's archive of UEFI variables and TPM state.
+pub(super) const FIRMWARE: &str = "firmware";
+
+/// The `metadata` of a manifest.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Metadata {
+    pub name: Name,
+    pub vm: Name,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// Identifies the attempt that created the backup, and with it the instant.
+    pub attempt: Uuid,
+    pub data: BackupData,
+}
+
+impl Metadata {
+    pub fn of(manifest: &Manifest) -> Result<Self> {
+        let decoded = Self::deserialize(&manifest.metadata);
+        let mut metadata = decoded.map_err(|error| undecodable(&manifest.id, &error))?;
+        let (data, statistics) = (&mut metadata.data, manifest.statistics);
+        (data.read, data.stored) = (Bytes(statistics.read_bytes), Bytes(statistics.stored_bytes));
+        data.duration_ms = statistics.duration_ms;
+        Ok(metadata)
+    }
+}
+
+pub(super) async fn definition(namespace: &Namespace, id: &str) -> Result<VmDefinition> {
+    let json = namespace.attachment(id, DEFINITION).await.map_err(engine_error)?;
+    serde_json::from_slice(&json).map_err(|error| undecodable(id, &error))
+}
+
+fn undecodable(id: &str, error: &serde_json::Error) -> Error {
+    Error::unsupported(format!("backup {id} cannot be read by this version: {error}"))
+}

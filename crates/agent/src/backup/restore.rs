@@ -1,0 +1,223 @@
+//! Writes a backup's disk to a volume. The volume's actor calls it, and repeats it after a crash.
+//!
+//! An in-place restore first verifies the whole backup, so that damage is found while all disks
+//! are still unchanged. The first volume's actor does that; the others wait for its report.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use async_trait::async_trait;
+use novacron_backup::nbd::serve;
+use novacron_backup::{BlockSource, DiskReader, Namespace};
+use novacron_model::backup::restore::{RestoreMode, RestorePhase, RestoreProgress, VolumeRestore};
+use novacron_model::task::step;
+use novacron_model::{Error, Object, Result, Vm, Volume, key};
+use novacron_store::{Key, Snapshot, object};
+use uuid::Uuid;
+
+use super::metadata::FIRMWARE;
+use super::{
+    POLL_INTERVAL, commit, current, disks, driver, engine_error, repository, run_while, transfer,
+    with_progress,
+};
+use crate::node::{Node, project_of};
+use crate::{assignments, report};
+
+struct Restore<'a> {
+    node: &'a Arc<Node>,
+    key: &'a Key,
+    volume: &'a Object<Volume>,
+    source: &'a VolumeRestore,
+}
+
+/// The in-place restore that the volume is waiting for, if any.
+pub(crate) fn pending_in_place(volume: &Object<Volume>) -> Option<&VolumeRestore> {
+    volume.status.unfinished_restore().filter(|restore| restore.mode == RestoreMode::InPlace)
+}
+
+/// Fills a new volume's file if the volume comes from a backup. Returns `false` if the volume was
+/// deleted meanwhile or the agent is shutting down.
+pub(crate) async fn fill_new(node: &Arc<Node>, key: &Key, volume: &Object<Volume>) -> Result<bool> {
+    let Some(source) = &volume.status.restoring else { return Ok(true) };
+    let restore = Restore { node, key, volume, source };
+    let write = Box::pin(restore.write(volume.meta.uid, step::COPY_DISK));
+    let written = run_while(node, |state| restore.is_wanted(state), write).await;
+    node.progress.pause(volume.meta.uid);
+    Ok(written.transpose()?.is_some())
+}
+
+/// Overwrites a volume. After an error, the caller must try again.
+pub(crate) async fn in_place(
+    node: &Arc<Node>,
+    key: &Key,
+    volume: &Object<Volume>,
+    source: &VolumeRestore,
+) -> Result<()> {
+    let restore = Restore { node, key, volume, source };
+    let overwrite = Box::pin(restore.overwrite());
+    let result = run_while(node, |state| restore.is_wanted(state), overwrite).await;
+    node.progress.clear(source.backup_uid);
+    result.unwrap_or(Ok(()))
+}
+
+impl Restore<'_> {
+    fn is_wanted(&self, state: &Snapshot) -> bool {
+        let volume = current::<Volume>(self.node, state, self.key, self.volume.meta.uid);
+        let restore = volume.and_then(|volume| volume.status.restoring);
+        restore.is_some_and(|restore| restore.request == self.source.request)
+    }
+
+    fn is_first(&self) -> bool {
+        self.source.first_volume.as_str() == self.volume.name()
+    }
+
+    async fn namespace(&self) -> Result<Namespace> {
+        let source = self.source;
+        repository::open_namespace(self.node, self.key, &source.repository, &source.key).await
+    }
+
+    async fn overwrite(&self) -> Result<()> {
+        if self.volume.status.restore_progress(self.source.request).is_none() {
+            let verified = if self.is_first() { self.verify().await } else { self.follow().await };
+            if let Err(error) = verified {
+                // A volume that an earlier restore left incomplete must stay unusable.
+                let earlier = self.volume.status.restored.as_ref();
+                if earlier.is_some_and(|earlier| earlier.phase == RestorePhase::Writing) {
+                    self.report(RestorePhase::Writing, Some(error.clone())).await?;
+                    return Err(error);
+                }
+                let error = error.hint("the disks are unchanged");
+                return self.report(RestorePhase::Abandoned, Some(error)).await;
+            }
+            self.report(RestorePhase::Writing, None).await?;
+        }
+        let _locks = self.node.volume_locks.lock(vec![self.volume.meta.uid]).await;
+        if let Err(error) = self.write(self.source.backup_uid, step::RESTORE).await {
+            let hint = "the restore is retried, and the VM cannot start until it is complete";
+            self.report(RestorePhase::Writing, Some(error.clone().hint(hint))).await?;
+            return Err(error);
+        }
+        self.report(RestorePhase::Done, None).await
+    }
+
+    async fn verify(&self) -> Result<()> {
+        let (namespace, transfer) = (self.namespace().await?, transfer(None));
+        let (id, target) = (self.source.id.to_string(), (self.source.backup_uid, step::VERIFY));
+        let measure = || (transfer.progress.done(), transfer.progress.total());
+        let report = with_progress(self.node, target, measure, namespace.verify(&id, &transfer));
+        if report.await.map_err(engine_error)?.affected_backups.contains(&id) {
+            return Err(Error::conflict(format!("backup \"{}\" is damaged", self.source.backup)));
+        }
+        Ok(())
+    }
+
+    /// Waits for the result of the first volume's verification.
+    async fn follow(&self) -> Result<()> {
+        let (project, name) = (Some(project_of(self.key)?), self.source.first_volume.as_str());
+        loop {
+            let first = object::expect::<Volume>(&self.node.store.snapshot(), project, name)?;
+            match first.status.restore_progress(self.source.request) {
+                Some(RestoreProgress {
+                    phase: RestorePhase::Abandoned,
+                    error: Some(error),
+                    ..
+                }) => {
+                    return Err(error.clone());
+                }
+                Some(_) => return Ok(()),
+                None => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn report(&self, phase: RestorePhase, error: Option<Error>) -> Result<()> {
+        let progress = RestoreProgress { request: self.source.request, phase, error };
+        if self.volume.status.restored.as_ref() == Some(&progress) {
+            return Ok(());
+        }
+        let state = self.node.store.snapshot();
+        let txn = report::section(&state, self.key, "restored", &progress)?;
+        commit(self.node, &state, self.key, txn).await
+    }
+
+    async fn write(&self, progress_uid: Uuid, step: &str) -> Result<()> {
+        let (node, volume, id) = (self.node, self.volume, self.source.id.to_string());
+        let namespace = self.namespace().await?;
+        let reader =
+            namespace.open_disk(&id, self.source.disk.as_str()).await.map_err(engine_error)?;
+        let extents = reader.allocated(0..reader.size()).await.map_err(engine_error)?;
+        let total: u64 = extents.iter().map(|extent| extent.end - extent.start).sum();
+        // A second attempt on a new volume writes the same blocks as the first.
+        let is_empty = self.source.mode == RestoreMode::Copy;
+        let current_size = volume.status.data.as_ref().and_then(|data| data.size);
+        let size = current_size.map_or(0, |size| size.0).max(reader.size());
+        let source =
+            Arc::new(Source { reader, size, done: AtomicU64::new(0), error: OnceLock::new() });
+        let file = disks::file_of(node, &node.store.snapshot(), self.key, volume).await?;
+        let writer = driver(node)?.write_disk(&file, is_empty).await?;
+        let copy = async { tokio::join!(writer.done, serve(writer.stream, "", source.clone())).0 };
+        let measure = || (source.done.load(Ordering::Relaxed).min(total), total);
+        let written = with_progress(node, (progress_uid, step), measure, copy).await;
+        written.map_err(|error| source.error.get().cloned().map_or(error, engine_error))?;
+        self.write_firmware(&namespace, &id).await
+    }
+
+    async fn write_firmware(&self, namespace: &Namespace, id: &str) -> Result<()> {
+        let node = self.node;
+        let is_responsible = self.source.machine_state && self.is_first();
+        let attachment = self.volume.status.attachment.as_ref().filter(|_| is_responsible);
+        let Some((attachment, driver)) = attachment.zip(node.config.hypervisor.firmware_state())
+        else {
+            return Ok(());
+        };
+        let manifest = namespace.manifest(id).await.map_err(engine_error)?;
+        if manifest.attachments.iter().all(|attachment| attachment.name != FIRMWARE) {
+            return Ok(());
+        }
+        let archive = namespace.attachment(id, FIRMWARE).await.map_err(engine_error)?;
+        driver.write(attachment.vm_uid, &archive).await?;
+        // The VM's actor copies the new state to the store.
+        let vm_key = key::object::<Vm>(Some(project_of(self.key)?), attachment.vm.as_str());
+        assignments::wake(node, &Key::from(vm_key));
+        Ok(())
+    }
+}
+
+/// A backup's disk, extended with zeros to the size of a volume that has grown since.
+struct Source {
+    reader: DiskReader,
+    size: u64,
+    done: AtomicU64,
+    /// The first failure, which the writer sees only as an I/O error.
+    error: OnceLock<novacron_backup::Error>,
+}
+
+#[async_trait]
+impl BlockSource for Source {
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    async fn read_at(&self, offset: u64, length: usize) -> novacron_backup::Result<bytes::Bytes> {
+        let left = self.reader.size().saturating_sub(offset);
+        let stored = usize::try_from(left).map_or(length, |left| left.min(length));
+        let mut data = bytes::Bytes::new();
+        if stored > 0 {
+            let read = self.reader.read_at(offset, stored).await;
+            data = read.inspect_err(|error| drop(self.error.set(error.clone())))?;
+        }
+        self.done.fetch_add(stored as u64, Ordering::Relaxed);
+        if stored == length {
+            return Ok(data);
+        }
+        let mut padded = data.to_vec();
+        padded.resize(length, 0);
+        Ok(padded.into())
+    }
+
+    async fn allocated(&self, range: Range<u64>) -> novacron_backup::Result<Vec<Range<u64>>> {
+        let stored = range.start..range.end.min(self.reader.size());
+        if stored.is_empty() { Ok(Vec::new()) } else { self.reader.allocated(stored).await }
+    }
+}

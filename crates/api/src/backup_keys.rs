@@ -1,0 +1,94 @@
+//! Backup keys in plain text: their generation, import and export.
+
+use novacron_backup::Key;
+use novacron_control::Resource;
+use novacron_control::backup::key as admission;
+use novacron_model::backup::key::{BackupKeySpec, DEFAULT, ExportedBackupKey};
+use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::{Backup, BackupKey, Error, Secret};
+use novacron_store::object;
+use serde_json::Value;
+
+use crate::audit::AuditedAction;
+use crate::auth::Caller;
+use crate::keys;
+use crate::problem::ApiResult;
+use crate::resource::idempotency::Claim;
+use crate::resource::typed::create_from;
+use crate::resource::{RenderedObject, Target, Written, body, commit, mask, to_json};
+use crate::state::Api;
+
+fn spec_of(key: &Key) -> BackupKeySpec {
+    BackupKeySpec { key: Some(Secret::Plain(key.export())), fingerprint: key.namespace_id() }
+}
+
+fn generate() -> ApiResult<Key> {
+    Ok(Key::generate().map_err(|error| Error::internal(error.to_string()))?)
+}
+
+/// Imports the key in the draft, or generates one.
+pub async fn create(
+    api: &Api,
+    caller: &Caller,
+    project: Option<&str>,
+    body: Value,
+    claim: Option<Claim>,
+) -> ApiResult<Written> {
+    mask::refuse_sealed(&body)?;
+    let Draft::<BackupKey> { meta, spec } = body::strict(body)?;
+    let key = match &spec.key {
+        Some(Secret::Plain(text)) => {
+            text.parse::<Key>().map_err(|error| Error::invalid("spec.key", error.to_string()))?
+        }
+        _ => generate()?,
+    };
+    let is_imported = spec.key.is_some();
+    create_from::<BackupKey>(api, caller, project, claim, meta.name.clone(), |request| {
+        let draft = Draft { meta: meta.clone(), spec: spec_of(&key) };
+        let mut admitted = BackupKey::create(request, draft)?;
+        if is_imported {
+            admission::mark_exported(request, &mut admitted.txn, &meta.name)?;
+        }
+        Ok(admitted)
+    })
+    .await
+}
+
+/// Generates the project's default key if the draft of a backup needs it.
+pub async fn ensure_default(
+    api: &Api,
+    caller: &Caller,
+    project: Option<&str>,
+    backup: &Value,
+) -> ApiResult<()> {
+    let draft: Draft<Backup> = body::strict(backup.clone())?;
+    if draft.spec.key.as_str() != DEFAULT {
+        return Ok(());
+    }
+    let audited = AuditedAction::on::<BackupKey>("create", DEFAULT);
+    commit::admitted(api, caller, audited, project, |request| {
+        let scope = request.project.map(|project| project.meta.uid);
+        if object::get::<BackupKey>(request.state, scope, DEFAULT)?.is_some() {
+            return Ok((commit::nothing(), ()));
+        }
+        let meta = DraftMeta { name: DEFAULT.to_owned(), ..DraftMeta::default() };
+        Ok((BackupKey::create(request, Draft { meta, spec: spec_of(&generate()?) })?, ()))
+    })
+    .await?;
+    Ok(())
+}
+
+/// Returns a key in plain text, once the export is in the audit log.
+pub async fn export(api: &Api, caller: &Caller, target: Target<'_>) -> ApiResult<RenderedObject> {
+    let audited = AuditedAction::on::<BackupKey>("export", target.name);
+    let (stored, _) = commit::admitted(api, caller, audited, target.project, |request| {
+        let scope = request.project.map(|project| project.meta.uid);
+        let stored = object::expect::<BackupKey>(request.state, scope, target.name)?;
+        Ok((admission::export(request, &stored)?, stored))
+    })
+    .await?;
+    let secret = stored.spec.key.ok_or_else(|| Error::internal("the backup key is empty"))?;
+    let key = keys::ring(api)?.open(&secret)?;
+    let json = to_json(&ExportedBackupKey { key, fingerprint: stored.spec.fingerprint })?;
+    Ok(RenderedObject { meta: stored.meta, json })
+}

@@ -1,0 +1,186 @@
+//! `novacron backup …`: backups of VMs.
+
+mod job;
+mod key;
+pub mod repository;
+mod restore;
+
+use clap::{Args, Subcommand};
+use novacron_model::backup::{BackupData, BackupDisk};
+use novacron_model::{Backup, Bytes, Object, Repository};
+use serde_json::json;
+
+use crate::args::{LabelArgs, WaitArgs, bandwidth, draft, put, storage_size};
+use crate::decode::{decode, object_name};
+use crate::failure::{Failure, Result};
+use crate::resource_kind::ResourceKind;
+use crate::session::{Session, now};
+use crate::table::{Column, duration, lines, seconds, size, text};
+use crate::verbs::{DeleteArgs, ListArgs, delete, list};
+use crate::{output, task};
+
+const NOUN: ResourceKind<Backup> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("VM", |backup| text(&backup.spec.vm)),
+    Column::new("Repository", |backup| text(&backup.spec.repository)),
+    Column::new("State", |backup| text(&backup.status.state)),
+    Column::detail("Reason", |backup| text(&backup.status.reason)),
+    Column::detail("Taken", |backup| seconds(data(backup).map(|data| data.taken))),
+    Column::new("Consistency", |backup| text(&data(backup).map(|data| data.consistency))),
+    Column::detail("Freeze failure", |backup| text(&data(backup).map(|data| &data.crash_reason))),
+    Column::detail("Disks", |backup| {
+        lines(data(backup).into_iter().flat_map(|data| &data.disks).map(describe_disk))
+    }),
+    Column::detail("Read", |backup| size(data(backup).map(|data| data.read))),
+    Column::number("Stored", |backup| size(data(backup).map(|data| data.stored))),
+    Column::detail("Duration", |backup| text(&data(backup).map(|data| duration(data.duration_ms)))),
+    Column::detail("Verified", |backup| seconds(backup.status.verification.map(|it| it.time))),
+    Column::detail("Key", |backup| text(&backup.spec.key)),
+    Column::AGE,
+    Column::LABELS,
+    Column::OWNER,
+    Column::UID,
+]);
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum BackupCommand {
+    /// Back up all disks and the configuration of a running or stopped VM
+    Create(CreateArgs),
+    /// List backups
+    List {
+        /// Show only the backups of this VM
+        vm: Option<String>,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Show one backup
+    Show {
+        /// Name of the backup
+        backup: String,
+    },
+    /// Restore a VM or one disk, as a copy or in place
+    Restore(restore::RestoreArgs),
+    /// Read backups back and report damage
+    Verify(job::VerifyArgs),
+    /// Delete backups; with --force, only forget them and keep their data in the repository
+    Delete(DeleteArgs),
+    /// Free the repository space of deleted backups
+    Prune(job::PruneArgs),
+    /// Add the backups in a repository that the project does not list yet
+    Scan(job::JobArgs),
+    /// Export and import the project's encryption keys
+    #[command(subcommand)]
+    Key(key::KeyCommand),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct CreateArgs {
+    /// Name of the VM
+    vm: String,
+    /// Repository to store the backup in [default: the only one]
+    #[arg(long)]
+    repository: Option<String>,
+    /// Name of the backup [default: the VM's name and the time in UTC]
+    #[arg(long)]
+    name: Option<String>,
+    /// Backup key to encrypt with [default: default]
+    #[arg(long)]
+    key: Option<String>,
+    /// Upload limit per second, such as 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
+    bandwidth: Option<Bytes>,
+    /// Read all data, even if change tracking is available
+    #[arg(long)]
+    rescan: bool,
+    /// Space per disk for data that the guest overwrites during the backup
+    #[arg(long, value_name = "SIZE", value_parser = storage_size)]
+    scratch_limit: Option<Bytes>,
+    #[command(flatten)]
+    labels: LabelArgs,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+pub async fn run(session: &Session, command: BackupCommand) -> Result<()> {
+    match command {
+        BackupCommand::Create(args) => create(session, args).await,
+        BackupCommand::List { vm, list: args } => {
+            let filter = vm.map(|vm| move |backup: &Object<Backup>| backup.spec.vm.as_str() == vm);
+            list::list_matching(session, &NOUN, &args, filter).await
+        }
+        BackupCommand::Show { backup } => session.show(&NOUN, &backup).await,
+        BackupCommand::Restore(args) => restore::run(session, args).await,
+        BackupCommand::Verify(args) => job::verify(session, args).await,
+        BackupCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
+        BackupCommand::Prune(args) => job::prune(session, args).await,
+        BackupCommand::Scan(args) => job::scan(session, args).await,
+        BackupCommand::Key(command) => key::run(session, command).await,
+    }
+}
+
+async fn create(session: &Session, args: CreateArgs) -> Result<()> {
+    let repository = choose_repository(session, args.repository).await?;
+    let name = args.name.unwrap_or_else(|| timestamped(&args.vm));
+    let mut spec = json!({"vm": args.vm, "repository": repository, "rescan": args.rescan});
+    put(&mut spec, "key", args.key);
+    put(&mut spec, "bandwidth", args.bandwidth.map(|limit| limit.0));
+    put(&mut spec, "scratch_limit", args.scratch_limit.map(|limit| limit.0));
+    let response = session.create(&NOUN, &draft(&name, &args.labels, &spec)).await?;
+    let Some(id) = response.task.as_ref().filter(|_| !args.wait.no_wait) else {
+        return task::wait_and_report(session, response, &args.wait, "", None).await;
+    };
+    task::done(session, id, args.wait.timeout).await?;
+    let created = session.read(&NOUN, &name).await?;
+    session.print(&created, summary)?;
+    if session.is_table() {
+        key::warn_if_not_exported(session, decode::<Object<Backup>>(&created)?.spec.key.as_str())
+            .await;
+    }
+    Ok(())
+}
+
+fn summary(backup: &Object<Backup>) -> String {
+    let created = format!("{} created", NOUN.display_name(backup.name()));
+    let Some(data) = data(backup) else { return created };
+    if let Some(reason) = &data.crash_reason {
+        output::note(format!("the backup is only crash-consistent: {reason}"));
+    }
+    let totals = format!("{created}: read {}, stored {}", size(data.read), size(data.stored));
+    lines(std::iter::once(totals).chain(data.disks.iter().map(describe_disk)))
+}
+
+fn data(backup: &Object<Backup>) -> Option<&BackupData> {
+    backup.status.data.as_ref()
+}
+
+fn describe_disk(disk: &BackupDisk) -> String {
+    let method = match &disk.rescan_reason {
+        Some(reason) => format!("read in full, because {reason}"),
+        None => "read only the changed blocks".to_owned(),
+    };
+    format!("{} ({}): {method}", disk.name, disk.size)
+}
+
+/// `STEM-20260131-120000-a1b2`. The suffix separates names from the same second.
+fn timestamped(stem: &str) -> String {
+    let digits: String = now().to_string().chars().filter(char::is_ascii_digit).take(14).collect();
+    let (date, time) = digits.split_at(8);
+    let stem: String = stem.chars().take(42).collect();
+    format!("{stem}-{date}-{time}-{}", &uuid::Uuid::new_v4().simple().to_string()[..4])
+}
+
+async fn choose_repository(session: &Session, given: Option<String>) -> Result<String> {
+    if let Some(name) = given {
+        return Ok(name);
+    }
+    let collection = ResourceKind::<Repository>::new(&[]).collection(&session.project);
+    let all = list::objects(session, &collection, &ListArgs::default(), |_| true).await?;
+    let names: Vec<&str> = all.iter().filter_map(object_name).collect();
+    match names[..] {
+        [only] => Ok(only.to_owned()),
+        [] => Err(Failure::usage("there is no backup repository")
+            .hint("create one with `novacron repository create`")),
+        _ => Err(Failure::usage("there are several backup repositories")
+            .hint(format!("add --repository with one of: {}", names.join(", ")))),
+    }
+}

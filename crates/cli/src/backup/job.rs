@@ -1,0 +1,97 @@
+//! `backup verify`, `backup prune` and `backup scan`, which run backup jobs.
+
+use clap::Args;
+use novacron_model::backup::job::{BackupJobResult, BackupOperation};
+use novacron_model::{BackupJob, Bytes, Object, Seconds};
+use serde_json::{Value, json};
+
+use super::{choose_repository, timestamped};
+use crate::args::{LabelArgs, WaitArgs, bandwidth, draft, put, typed};
+use crate::failure::Result;
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::table::size;
+use crate::task;
+
+const NOUN: ResourceKind<BackupJob> = ResourceKind::new(&[]);
+
+#[derive(Debug, Clone, Default, Args)]
+pub struct JobArgs {
+    /// Name of the repository [default: the only one]
+    #[arg(long)]
+    pub repository: Option<String>,
+    #[command(flatten)]
+    pub wait: WaitArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct VerifyArgs {
+    /// Name of the backup [default: all of the project's data in the repository]
+    #[arg(conflicts_with = "repository")]
+    backup: Option<String>,
+    /// Download limit per second, such as 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
+    bandwidth: Option<Bytes>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct PruneArgs {
+    /// Keep unused data for this long after a prune has marked it [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    grace: Option<Seconds>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub async fn verify(session: &Session, mut args: VerifyArgs) -> Result<()> {
+    if let Some(backup) = &args.backup {
+        let backup = session.get(&super::NOUN, backup).await?;
+        args.job.repository = Some(backup.spec.repository.to_string());
+    }
+    let mut spec = json!({});
+    put(&mut spec, "backup", args.backup);
+    put(&mut spec, "bandwidth", args.bandwidth.map(|limit| limit.0));
+    run(session, "verify", spec, args.job).await
+}
+
+pub async fn prune(session: &Session, args: PruneArgs) -> Result<()> {
+    let mut spec = json!({});
+    put(&mut spec, "grace", args.grace.map(|grace| grace.0));
+    run(session, "prune", spec, args.job).await
+}
+
+pub async fn scan(session: &Session, args: JobArgs) -> Result<()> {
+    run(session, "scan", json!({}), args).await
+}
+
+async fn run(session: &Session, operation: &str, mut spec: Value, args: JobArgs) -> Result<()> {
+    spec["operation"] = operation.into();
+    spec["repository"] = choose_repository(session, args.repository).await?.into();
+    let name = timestamped(operation);
+    let response = session.create(&NOUN, &draft(&name, &LabelArgs::default(), &spec)).await?;
+    let Some(id) = response.task.as_ref().filter(|_| !args.wait.no_wait) else {
+        return task::wait_and_report(session, response, &args.wait, "", None).await;
+    };
+    task::done(session, id, args.wait.timeout).await?;
+    session.print(&session.read(&NOUN, &name).await?, summary)
+}
+
+fn summary(job: &Object<BackupJob>) -> String {
+    let BackupJobResult { backups, verified, freed, pending, .. } =
+        job.status.result.clone().unwrap_or_default();
+    match job.spec.operation {
+        BackupOperation::Verify => {
+            format!("no damage found; backups: {backups}, data read: {}", size(verified))
+        }
+        BackupOperation::Prune if pending == Bytes(0) => format!("freed {}", size(freed)),
+        BackupOperation::Prune => {
+            format!("freed {}; a prune after the grace period frees {}", size(freed), size(pending))
+        }
+        BackupOperation::Scan => {
+            let added = job.status.scan.as_ref().map_or(0, |scan| scan.added);
+            format!("backups found: {backups}, new to the project: {added}")
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! `novacron backup key …`: the keys that encrypt a project's backups.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use novacron_model::BackupKey;
+use novacron_model::backup::key::{DEFAULT, ExportedBackupKey};
+use serde_json::json;
+
+use super::job::{self, JobArgs};
+use crate::args::{LabelArgs, draft};
+use crate::client::ApiRequest;
+use crate::failure::{Failure, Result};
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::table::{Column, seconds, text};
+use crate::verbs::{DeleteArgs, ListArgs, delete, list};
+use crate::{output, prompt};
+
+const NOUN: ResourceKind<BackupKey> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("Fingerprint", |key| text(&key.spec.fingerprint)),
+    Column::new("Exported", |key| seconds(key.status.exported)),
+    Column::AGE,
+]);
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum KeyCommand {
+    /// List the project's backup keys
+    List(ListArgs),
+    /// Print a key; keep it outside the cluster, because its backups are useless without it
+    Export {
+        /// Name of the key
+        #[arg(default_value = DEFAULT)]
+        name: String,
+    },
+    /// Import an exported key from a file or stdin
+    Import {
+        /// File that holds the key [default: stdin]
+        file: Option<PathBuf>,
+        /// Name of the key; new backups use the key "default"
+        #[arg(long, default_value = DEFAULT)]
+        name: String,
+        /// Also add the key's backups in this repository to the project
+        #[arg(long)]
+        repository: Option<String>,
+    },
+    /// Delete keys that no backup uses
+    Delete(DeleteArgs),
+}
+
+pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
+    match command {
+        KeyCommand::List(args) => list::list(session, &NOUN, &args).await,
+        KeyCommand::Export { name } => {
+            let path = NOUN.path(&session.project, &name) + "/export";
+            let response = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+            session.print(&response.value, |exported: &ExportedBackupKey| exported.key.clone())
+        }
+        KeyCommand::Import { file, name, repository } => {
+            let key = match file {
+                Some(path) => std::fs::read_to_string(&path).map_err(|error| {
+                    Failure::usage(format!("cannot read {}: {error}", path.display()))
+                })?,
+                None => prompt::hidden("Backup key: ", "backup key")?,
+            };
+            let draft = draft(&name, &LabelArgs::default(), &json!({"key": key}));
+            let response = session.create(&NOUN, &draft).await?;
+            let imported = format!("{} imported", NOUN.display_name(&name));
+            if repository.is_none() {
+                return session.report(&imported, &response.value);
+            }
+            output::note(imported);
+            job::scan(session, JobArgs { repository, ..JobArgs::default() }).await
+        }
+        KeyCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
+    }
+}
+
+/// Says nothing if the caller may not read the key.
+pub async fn warn_if_not_exported(session: &Session, name: &str) {
+    if session.get(&NOUN, name).await.is_ok_and(|key| key.status.exported.is_none()) {
+        output::note(format!(
+            "the backup key exists only in this cluster; save the output of `novacron backup key \
+             export {name}` elsewhere"
+        ));
+    }
+}

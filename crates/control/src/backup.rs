@@ -1,0 +1,290 @@
+//! Backups: admission, and the assignment of their creation and deletion to nodes.
+//!
+//! ```text
+//!  admitted on the VM's node ─▶ #data or #error ─▶ #location removed
+//!  deletion requested ─▶ #location on a maintenance node ─▶ #cleaned ─▶ removed
+//! ```
+//!
+//! A node can decrypt a backup's key only while `#location` names it; see [`secrets`].
+
+pub mod job;
+pub mod key;
+pub(crate) mod repository;
+pub mod restore;
+mod scan;
+pub mod secrets;
+
+use novacron_model::backup::{BackupSource, BackupSpec, BackupStatus};
+use novacron_model::request::Draft;
+use novacron_model::storage::volume::Location;
+use novacron_model::task::Action;
+use novacron_model::{
+    Backup, BackupKey, Bytes, Error, Name, Node, Object, Result, Task, Vm, key as store_key,
+};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::admission::{
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, check_not_deleting, display_keys,
+    immutable_field, require_unchanged, require_unchanged_record,
+};
+use crate::compute::vm;
+use crate::index::{self, Row, row};
+use crate::plan::Plan;
+use crate::storage::storage_placement::{self, LOCATION};
+use crate::storage::volume_copy;
+use crate::task::{Verdict, goal};
+use crate::{reference, task};
+
+/// The driver capability that backups and restores need.
+const CAPABILITY: &str = "backups";
+const BANDWIDTH_MIN: Bytes = Bytes(64 << 10);
+const SCRATCH_MIN: Bytes = Bytes::mib(4);
+
+impl Resource for Backup {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        let (state, project, spec) = (request.state, request.project_ref()?, draft.spec);
+        let scope = Some(project.uid);
+        let mut txn = Txn::new();
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        check_limits(&spec)?;
+        let vm = object::get::<Vm>(state, scope, spec.vm.as_str())?;
+        let vm = vm.ok_or_else(|| Error::not_found("vm", spec.vm.as_str()).at("spec.vm"))?;
+        let node = check_source(state, &mut txn, &project, &vm)?;
+        repository::resolve(state, &mut txn, &spec.repository, "spec.repository")?;
+        let key =
+            reference::find::<BackupKey>(state, &mut txn, scope, spec.key.as_str(), "spec.key")?;
+        let earlier = object::indexed::<Self>(state, index::BACKUP_OF, &vm.meta.uid.to_string());
+        let first = !earlier.iter().any(|earlier| {
+            earlier.spec.repository == spec.repository && earlier.status.data.is_some()
+        });
+        let source = BackupSource { vm_uid: vm.meta.uid, first };
+        let rows = spec_rows(project.uid, &spec, &key, meta.uid, vm.meta.uid);
+        let backup = Object::<Self> { meta, spec, status: BackupStatus::default() };
+        request.put_new(&mut txn, &backup, rows)?;
+        let backup_key = store_key::object::<Self>(scope, backup.name());
+        object::put_section(&mut txn, state, &backup_key, "source", &source, Vec::new())?;
+        assign(&mut txn, state, &backup_key, node, running_rows(&project, &vm))?;
+        let task = task::begin(request, &mut txn, Action::Backup, &backup, 0)?;
+        Ok(Admitted::task(txn, task))
+    }
+
+    fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
+        check_not_deleting(old)?;
+        if old.spec == new.spec { Ok(()) } else { Err(immutable_field("spec")) }
+    }
+
+    /// With `force`, a finished backup is only removed from the project; its data stays in the
+    /// repository, where a scan finds it again.
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        options: DeleteOptions,
+    ) -> Result<Admitted> {
+        let mut txn = Txn::new();
+        volume_copy::require_no_copies(request.state, &mut txn, old)?;
+        if options.force && !old.status.is_unfinished() {
+            request.remove(&mut txn, old)?;
+            return Ok(Admitted::done(txn));
+        }
+        if old.meta.deleting.is_some() {
+            return task::find_or_begin(request, old, Action::Delete);
+        }
+        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+        Ok(Admitted::task(txn, task))
+    }
+}
+
+fn check_limits(spec: &BackupSpec) -> Result<()> {
+    check_bandwidth(spec.bandwidth)?;
+    if spec.scratch_limit.is_some_and(|limit| limit < SCRATCH_MIN) {
+        let message = format!("the scratch space limit must be at least {SCRATCH_MIN}");
+        return Err(Error::invalid("spec.scratch_limit", message));
+    }
+    Ok(())
+}
+
+fn check_bandwidth(bandwidth: Option<Bytes>) -> Result<()> {
+    if bandwidth.is_some_and(|limit| limit < BANDWIDTH_MIN) {
+        let message = format!("the bandwidth limit must be at least {BANDWIDTH_MIN} per second");
+        return Err(Error::invalid("spec.bandwidth", message));
+    }
+    Ok(())
+}
+
+/// Checks that the VM can be backed up now, and returns its node.
+fn check_source<'a>(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    vm: &'a Object<Vm>,
+) -> Result<&'a Name> {
+    let name = vm.name();
+    vm::check_not_deleting_or_migrating(vm)?;
+    if vm.spec.disks.is_empty() {
+        return Err(Error::conflict(format!("VM \"{name}\" has no disks to back up")));
+    }
+    let no_node =
+        || Error::conflict(format!("VM \"{name}\" has no disks yet: it waits for a node"));
+    let node = vm::node(vm).ok_or_else(no_node)?;
+    let report = object::expect::<Node>(state, None, node.as_str())?.status.report;
+    let mut drivers = report.iter().flat_map(|report| &report.hypervisors);
+    if !drivers.any(|driver| driver.powers.iter().any(|capability| capability == CAPABILITY)) {
+        return Err(Error::unsupported(format!("node \"{node}\" of VM \"{name}\" cannot back up")));
+    }
+    require_unchanged(txn, Some(project.uid), vm);
+    require_no_running_backup(state, txn, vm)?;
+    restore::check_disks_complete(state, project, vm)?;
+    Ok(node)
+}
+
+/// Requires that the VM is not being backed up, now or at commit.
+pub(crate) fn require_no_running_backup(
+    state: &Snapshot,
+    txn: &mut Txn,
+    vm: &Object<Vm>,
+) -> Result<()> {
+    let (name, value) = row(index::BACKING_UP, &vm.meta.uid);
+    let running = state.indexed(&name, &value, "");
+    if !running.is_empty() {
+        let message =
+            format!("VM \"{}\" is being backed up: {}", vm.name(), display_keys(&running));
+        return Err(Error::conflict(message).hint("wait for the backup, or cancel its task"));
+    }
+    txn.preconditions.push(Precondition::NoIndex(name, value));
+    Ok(())
+}
+
+fn spec_rows(
+    project: Uuid,
+    spec: &BackupSpec,
+    key: &Object<BackupKey>,
+    id: Uuid,
+    vm: Uuid,
+) -> Vec<Row> {
+    vec![
+        row(index::REPOSITORY, &spec.repository),
+        row(index::BACKUP_KEY, &key.meta.uid),
+        row(index::BACKUP_OF, &vm),
+        id_row(project, &spec.repository, id),
+    ]
+}
+
+fn id_row(project: Uuid, repository: &Name, id: Uuid) -> Row {
+    row(index::BACKUP_ID, &format!("{project}/{repository}/{id}"))
+}
+
+/// The project's backup with this id in a repository.
+fn find_by_id(
+    state: &Snapshot,
+    project: Uuid,
+    repository: &Name,
+    id: Uuid,
+) -> Option<Object<Backup>> {
+    let (name, value) = id_row(project, repository, id);
+    object::indexed::<Backup>(state, &name, &value).pop()
+}
+
+fn running_rows(project: &ProjectRef, vm: &Object<Vm>) -> Vec<Row> {
+    let vm_key = store_key::object::<Vm>(Some(project.uid), vm.name());
+    vec![row(index::BACKING_UP, &vm.meta.uid), row(index::WAITS_ON, &vm_key)]
+}
+
+/// Assigns the work on a backup, job or repository to a node.
+fn assign(
+    txn: &mut Txn,
+    state: &Snapshot,
+    object_key: &str,
+    node: &Name,
+    mut rows: Vec<Row>,
+) -> Result<()> {
+    rows.push(row(index::NODE, node));
+    let location = Location { node: node.clone() };
+    object::put_section(txn, state, object_key, LOCATION, &location, rows)
+}
+
+/// A transaction that applies only while the object and its assignment are unchanged.
+fn guarded_txn(state: &Snapshot, object_key: &str) -> Txn {
+    let mut txn = Txn::new();
+    require_unchanged_record(&mut txn, state, object_key);
+    require_unchanged_record(&mut txn, state, &store_key::section(object_key, LOCATION));
+    txn
+}
+
+fn unassign(state: &Snapshot, object_key: &str) -> Txn {
+    guarded_txn(state, object_key).delete(Key::from(store_key::section(object_key, LOCATION)))
+}
+
+pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time) -> Result<Plan> {
+    let Some(backup) = object::by_key::<Backup>(state, backup_key)? else {
+        return Ok(Plan::default());
+    };
+    let project = ProjectRef::of(state, &backup)?;
+    let location = backup.status.location.as_ref();
+    if state.get(&store_key::section(backup_key, store_key::CLEANED)).is_some() {
+        let mut txn = Txn::new().freeing();
+        object::remove(&mut txn, state, Some(project.uid), &backup);
+        return Ok(Plan::commit(txn));
+    }
+    if backup.status.is_unfinished() {
+        return follow_vm(state, backup_key, &project, &backup);
+    }
+    if backup.meta.deleting.is_some() {
+        return repository::keep_assigned(
+            state,
+            backup_key,
+            &backup.spec.repository,
+            location,
+            now,
+        );
+    }
+    Ok(location.map(|_| Plan::commit(unassign(state, backup_key))).unwrap_or_default())
+}
+
+/// Keeps an unfinished backup on its VM's node, also after a failover. Only that node can remove
+/// the backup's traces from the guest, so this includes a cancelled backup.
+fn follow_vm(
+    state: &Snapshot,
+    backup_key: &str,
+    project: &ProjectRef,
+    backup: &Object<Backup>,
+) -> Result<Plan> {
+    let vm = object::get::<Vm>(state, Some(project.uid), backup.spec.vm.as_str())?;
+    let is_source =
+        |vm: &Object<Vm>| backup.status.source.is_some_and(|it| it.vm_uid == vm.meta.uid);
+    let Some(vm) = vm.filter(is_source) else {
+        let mut txn = unassign(state, backup_key);
+        require_unchanged_record(&mut txn, state, &store_key::section(backup_key, "data"));
+        let error = Error::conflict(format!("VM \"{}\" was deleted", backup.spec.vm));
+        object::put_section(&mut txn, state, backup_key, "error", &error, Vec::new())?;
+        return Ok(Plan::commit(txn));
+    };
+    let current = backup.status.location.as_ref().map(|location| &location.node);
+    let Some(node) = vm::node(&vm).filter(|node| Some(*node) != current) else {
+        return Ok(Plan::default());
+    };
+    let mut txn = guarded_txn(state, backup_key);
+    assign(&mut txn, state, backup_key, node, running_rows(project, &vm))?;
+    Ok(Plan::commit(txn))
+}
+
+pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
+    if task.spec.action == Action::Restore {
+        return restore::in_place_goal(state, project, task);
+    }
+    let backup = object::get::<Backup>(state, Some(project.uid), &task.spec.target.name)?;
+    let backup = backup.filter(|backup| backup.meta.uid == task.spec.target.uid);
+    if task.spec.action == Action::Delete
+        && let Some(error) = backup.and_then(|backup| backup.status.delete_error)
+    {
+        let hint = "the deletion is retried; to leave the data in the repository, use --force";
+        return Ok(Verdict::Failed(error.hint(hint)));
+    }
+    goal::evaluate_target::<Backup>(state, project, task, |_, backup| {
+        // The VM can be migrated or backed up again only once the assignment is gone.
+        if backup.status.location.is_some() {
+            return Verdict::Wait;
+        }
+        goal::creation_verdict(backup.status.data.is_some(), backup.status.error.as_ref())
+    })
+}

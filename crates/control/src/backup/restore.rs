@@ -1,0 +1,296 @@
+//! Restores. Each volume that a restore writes has a `#restoring` section, whose index row keeps
+//! the backup from being deleted. The volume's planner removes the section when it is complete.
+
+use novacron_model::backup::restore::{
+    BackupRestoreRequest, RestoreMode, RestorePhase, VolumeRestore,
+};
+use novacron_model::backup::{BackupData, BackupDisk};
+use novacron_model::compute::vm::Run;
+use novacron_model::request::DraftMeta;
+use novacron_model::storage::pool;
+use novacron_model::storage::volume::{VolumeSpec, VolumeStatus};
+use novacron_model::task::{Action, TaskSpec};
+use novacron_model::{Backup, Error, Name, Object, Pool, Result, Task, Vm, Volume, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::require_no_running_backup;
+use crate::admission::{
+    Admitted, ProjectRef, Request, check_not_deleting, require_unchanged, require_unchanged_record,
+};
+use crate::compute::vm;
+use crate::index::{self, Row, row};
+use crate::storage::{unused_volume, volume, volume_copy};
+use crate::task::{self, Verdict};
+
+const RESTORING: &str = "restoring";
+
+/// A complete backup, and the request that restores it.
+pub(crate) struct RestoreSource<'a> {
+    pub backup: &'a Object<Backup>,
+    pub data: &'a BackupData,
+    pub body: &'a BackupRestoreRequest,
+}
+
+/// Restores a backup as a new VM or volume, or over the disks of a stopped VM.
+pub fn restore(
+    request: &mut Request<'_>,
+    backup: &Object<Backup>,
+    body: &BackupRestoreRequest,
+) -> Result<Admitted> {
+    check_not_deleting(backup)?;
+    check_options(body)?;
+    let incomplete = || Error::conflict(format!("backup \"{}\" is not complete", backup.name()));
+    let data = backup.status.data.as_ref().ok_or_else(incomplete)?;
+    let source = RestoreSource { backup, data, body };
+    let mut txn = Txn::new();
+    require_unchanged(&mut txn, Some(request.project_ref()?.uid), backup);
+    let task = match &body.disk {
+        _ if body.in_place => restore_in_place(request, &mut txn, &source)?,
+        Some(disk) => restore_disk(request, &mut txn, &source, source.disk(disk)?)?,
+        None => vm::create_from_backup(request, &mut txn, &source)?,
+    };
+    Ok(Admitted::task(txn, task))
+}
+
+fn check_options(body: &BackupRestoreRequest) -> Result<()> {
+    let creates_vm = !body.in_place && body.disk.is_none();
+    let options = [
+        ("run", body.run != Run::Stopped && !creates_vm),
+        ("networks", !body.networks.is_empty() && !creates_vm),
+        ("disconnected", body.disconnected && !creates_vm),
+        ("pool", body.pool.is_some() && body.in_place),
+    ];
+    match options.iter().find(|(_, is_misplaced)| *is_misplaced) {
+        Some((field, _)) => {
+            let message = format!("\"{field}\" applies only to a restore as a new VM");
+            Err(Error::invalid(*field, message))
+        }
+        None if body.run == Run::Paused => {
+            Err(Error::invalid("run", "a new VM must be running or stopped"))
+        }
+        None => Ok(()),
+    }
+}
+
+impl RestoreSource<'_> {
+    pub fn disk(&self, name: &Name) -> Result<&BackupDisk> {
+        self.data.disks.iter().find(|disk| disk.name == *name).ok_or_else(|| {
+            let names: Vec<_> = self.data.disks.iter().map(|disk| disk.name.as_str()).collect();
+            let message = format!("backup \"{}\" has no disk \"{name}\"", self.backup.name());
+            Error::invalid("disk", message).hint(format!("its disks are: {}", names.join(", ")))
+        })
+    }
+
+    /// Builds a new volume for one disk, and its index rows.
+    pub fn new_volume(
+        &self,
+        request: &mut Request<'_>,
+        txn: &mut Txn,
+        disk: &BackupDisk,
+        name: String,
+    ) -> Result<(Object<Volume>, Vec<Row>)> {
+        let pool = match &self.body.pool {
+            Some(pool) => pool.clone(),
+            None if object::get::<Pool>(request.state, None, disk.pool.as_str())?.is_some() => {
+                disk.pool.clone()
+            }
+            None => Name::new(pool::DEFAULT)?,
+        };
+        let mut spec = VolumeSpec {
+            size: disk.size,
+            pool,
+            format: disk.format,
+            image: None,
+            image_disk: None,
+            source: None,
+            limits: disk.limits,
+        };
+        let rows = volume::resolve_spec(request, txn, &request.project_ref()?, &mut spec, "spec")
+            .map_err(|error| error.at("pool"))?;
+        let draft = DraftMeta { name, ..DraftMeta::default() };
+        let meta = request.new_meta::<Volume>(txn, draft).map_err(|error| error.at("name"))?;
+        Ok((Object { meta, spec, status: VolumeStatus::default() }, rows))
+    }
+
+    /// Marks volumes as being restored. `targets` pairs each disk's name with its volume's.
+    pub fn begin(
+        &self,
+        request: &Request<'_>,
+        txn: &mut Txn,
+        id: Uuid,
+        targets: &[(Name, Name)],
+    ) -> Result<()> {
+        let Some((_, first_volume)) = targets.first() else { return Ok(()) };
+        let (backup, project) = (self.backup, request.project_ref()?.uid);
+        for (disk, volume) in targets {
+            let restore = VolumeRestore {
+                request: id,
+                mode: if self.body.in_place { RestoreMode::InPlace } else { RestoreMode::Copy },
+                backup: Name::new(backup.name())?,
+                backup_uid: backup.meta.uid,
+                id: self.data.id,
+                repository: backup.spec.repository.clone(),
+                key: backup.spec.key.clone(),
+                disk: disk.clone(),
+                first_volume: first_volume.clone(),
+                machine_state: self.body.disk.is_none(),
+            };
+            let volume_key = key::object::<Volume>(Some(project), volume.as_str());
+            let marker = key::section(&volume_key, unused_volume::UNUSED);
+            if request.state.get(&marker).is_some() {
+                txn.deletes.push(Key::from(marker));
+            }
+            let rows = vec![row(index::COPIES, &backup.meta.uid)];
+            object::put_section(txn, request.state, &volume_key, RESTORING, &restore, rows)?;
+        }
+        Ok(())
+    }
+}
+
+fn restore_disk(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    source: &RestoreSource<'_>,
+    disk: &BackupDisk,
+) -> Result<Uuid> {
+    let default_name = || format!("{}-{}", source.backup.spec.vm, disk.name);
+    let name = source.body.name.as_ref().map_or_else(default_name, Name::to_string);
+    let (volume, rows) = source.new_volume(request, txn, disk, name)?;
+    request.put_new(txn, &volume, rows)?;
+    let task = task::begin(request, txn, Action::Create, &volume, 0)?;
+    source.begin(request, txn, task, &[(disk.name.clone(), Name::new(volume.name())?)])?;
+    Ok(task)
+}
+
+fn restore_in_place(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    source: &RestoreSource<'_>,
+) -> Result<Uuid> {
+    let (state, project, backup) = (request.state, request.project_ref()?, source.backup);
+    let name = source.body.name.as_ref().unwrap_or(&backup.spec.vm);
+    let target = object::expect::<Vm>(state, Some(project.uid), name.as_str())?;
+    vm::check_not_deleting_or_migrating(&target)?;
+    if !vm::is_stopped(&target) {
+        return Err(Error::conflict(format!("VM \"{name}\" is not stopped")).hint("stop it first"));
+    }
+    require_no_running_backup(state, txn, &target)?;
+    volume_copy::require_no_disk_copies(state, txn, &project, &target)?;
+    // Requests that were admitted on the VM's earlier state must be admitted again.
+    vm::put_spec(txn, state, &target, target.clone(), None)?;
+    let disks = match &source.body.disk {
+        Some(disk) => vec![source.disk(disk)?],
+        None => source.data.disks.iter().collect(),
+    };
+    let mut targets = Vec::new();
+    for disk in disks {
+        targets.push((disk.name.clone(), overwritten_volume(state, txn, &project, &target, disk)?));
+    }
+    let (action, generation) = (Action::Restore, backup.meta.generation);
+    let spec = TaskSpec { action, target: backup.reference(), generation, order: 0, cancel: false };
+    let volume_key =
+        |(_, name): &(Name, Name)| key::object::<Volume>(Some(project.uid), name.as_str());
+    let task = task::create(request, txn, spec, targets.iter().map(volume_key))?;
+    source.begin(request, txn, task, &targets)?;
+    let text = format!("VM \"{name}\" is restored in place from backup \"{}\"", backup.name());
+    request.record_event(txn, "vm.restoring", &target.reference(), text)?;
+    Ok(task)
+}
+
+/// The name of the VM's volume that receives a disk.
+fn overwritten_volume(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    target: &Object<Vm>,
+    disk: &BackupDisk,
+) -> Result<Name> {
+    let found = target.spec.disks.iter().find(|it| it.name == disk.name);
+    let name = found.and_then(|it| it.volume.clone()).ok_or_else(|| {
+        Error::conflict(format!("VM \"{}\" has no disk \"{}\"", target.name(), disk.name))
+            .hint("restore single disks with --disk, or restore the VM as a copy")
+    })?;
+    let volume = object::expect::<Volume>(state, Some(project.uid), name.as_str())?;
+    let data = volume.status.data.as_ref().filter(|data| data.ready.is_some());
+    if data.is_none_or(|data| data.size.unwrap_or(volume.spec.size) < disk.size) {
+        let message = format!("volume \"{name}\" is not ready, or smaller than {}", disk.size);
+        return Err(Error::conflict(message).hint("resize it, or restore the VM as a copy"));
+    }
+    // Another backup may replace a restore that keeps failing.
+    let is_failing = |restore: &VolumeRestore| {
+        let progress = volume.status.restore_progress(restore.request);
+        restore.mode == RestoreMode::InPlace && progress.is_some_and(|it| it.error.is_some())
+    };
+    if !volume.status.restoring.as_ref().is_some_and(is_failing) {
+        check_complete(&volume)?;
+    }
+    require_unchanged(txn, Some(project.uid), &volume);
+    Ok(name)
+}
+
+/// Rejects a volume whose content is incomplete because it is being restored.
+pub(crate) fn check_complete(volume: &Object<Volume>) -> Result<()> {
+    let Some(restore) = volume.status.unfinished_restore() else { return Ok(()) };
+    let (name, backup) = (volume.name(), &restore.backup);
+    Err(Error::conflict(format!("volume \"{name}\" is being restored from backup \"{backup}\""))
+        .hint("wait until the restore is done"))
+}
+
+/// Applies [`check_complete`] to all disks of a VM.
+pub(crate) fn check_disks_complete(
+    state: &Snapshot,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+) -> Result<()> {
+    for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+        let volume = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
+        volume.as_ref().map_or(Ok(()), check_complete)?;
+    }
+    Ok(())
+}
+
+/// Releases the backup once the volume no longer needs it.
+pub(crate) fn finish(state: &Snapshot, volume_key: &str, volume: &Object<Volume>) -> Option<Txn> {
+    if volume.status.restoring.is_none() || volume.status.unfinished_restore().is_some() {
+        return None;
+    }
+    let section = key::section(volume_key, RESTORING);
+    let mut txn = Txn::new().delete(Key::new(&section));
+    require_unchanged_record(&mut txn, state, &section);
+    Some(txn)
+}
+
+/// The node that is overwriting volumes from this backup, if any.
+pub(crate) fn in_place_node(state: &Snapshot, backup: &Object<Backup>) -> Option<Name> {
+    let volumes = object::indexed::<Volume>(state, index::COPIES, &backup.meta.uid.to_string());
+    let is_in_place = |volume: &Object<Volume>| {
+        volume.status.restoring.as_ref().is_some_and(|it| it.mode == RestoreMode::InPlace)
+    };
+    Some(volumes.into_iter().find(is_in_place)?.status.location?.node)
+}
+
+/// Evaluates the task of an in-place restore from the volumes that it watches.
+pub(super) fn in_place_goal(
+    state: &Snapshot,
+    project: &ProjectRef,
+    task: &Object<Task>,
+) -> Result<Verdict> {
+    let open = key::section(&key::object::<Task>(Some(project.uid), task.name()), index::OPEN);
+    let rows = state.get(&open).into_iter().flat_map(|record| record.index.iter());
+    let mut verdict = Verdict::Done;
+    for (_, volume_key) in rows.filter(|(name, _)| name == index::WAITS_ON) {
+        let status = object::by_key::<Volume>(state, volume_key)?.map(|it| it.status);
+        let status = status.unwrap_or_default();
+        let progress = status.restore_progress(task.meta.uid);
+        if let Some(error) = progress.and_then(|progress| progress.error.clone()) {
+            return Ok(Verdict::Failed(error));
+        }
+        if status.restoring.as_ref().is_some_and(|restore| restore.request == task.meta.uid) {
+            verdict = Verdict::Wait;
+        } else if progress.is_none_or(|progress| progress.phase != RestorePhase::Done) {
+            return Ok(Verdict::Failed(Error::conflict("a volume of the restore was deleted")));
+        }
+    }
+    Ok(verdict)
+}

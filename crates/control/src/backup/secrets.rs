@@ -1,0 +1,60 @@
+//! The repository and keys that an object's work needs. A worker may have their secrets decrypted
+//! only while that work is assigned to it.
+
+use novacron_model::storage::volume::Location;
+use novacron_model::{
+    Backup, BackupJob, BackupKey, Kind, KindId, Name, Object, Repository, Secret, Volume,
+};
+use novacron_store::{Snapshot, object};
+use uuid::Uuid;
+
+use crate::cluster::worker::References;
+use crate::storage::storage_placement::LOCATION;
+
+/// The repository and the keys that the work on an object uses.
+fn requirements(state: &Snapshot, object_key: &str) -> Option<(Name, Vec<Name>)> {
+    fn read<K: Kind>(state: &Snapshot, object_key: &str) -> Option<Object<K>> {
+        object::by_key(state, object_key).ok()?
+    }
+    match KindId::of_key(object_key)? {
+        KindId::Repository => {
+            Some((Name::new(read::<Repository>(state, object_key)?.name()).ok()?, Vec::new()))
+        }
+        KindId::Backup => {
+            let spec = read::<Backup>(state, object_key)?.spec;
+            Some((spec.repository, vec![spec.key]))
+        }
+        KindId::BackupJob => {
+            let spec = read::<BackupJob>(state, object_key)?.spec;
+            Some((spec.repository, spec.keys))
+        }
+        KindId::Volume => {
+            let restore = read::<Volume>(state, object_key)?.status.restoring?;
+            Some((restore.repository, vec![restore.key]))
+        }
+        _ => None,
+    }
+}
+
+/// Makes the object's repository and its keys, still encrypted, visible to its worker.
+pub(crate) fn add_references(state: &Snapshot, object_key: &str, references: &mut References) {
+    let Some((repository, keys)) = requirements(state, object_key) else { return };
+    references.add::<Repository>(repository.as_str());
+    for name in keys {
+        references.add::<BackupKey>(name.as_str());
+    }
+}
+
+/// The encrypted secrets that `node` needs now for its work on an object.
+pub fn needed_by(state: &Snapshot, object_key: &str, node: &str) -> Vec<Secret> {
+    let location = object::section::<Location>(state, object_key, LOCATION).ok().flatten();
+    let is_assigned = location.is_some_and(|location| location.node.as_str() == node);
+    let Some((repository, keys)) = requirements(state, object_key).filter(|_| is_assigned) else {
+        return Vec::new();
+    };
+    let project = object_key.split('/').nth(1).and_then(|uid| Uuid::parse_str(uid).ok());
+    let key = |name: &Name| object::get::<BackupKey>(state, project, name.as_str()).ok()??.spec.key;
+    let repository = object::get::<Repository>(state, None, repository.as_str()).ok().flatten();
+    let credentials = repository.and_then(|repository| repository.spec.s3?.secret_access_key);
+    keys.iter().filter_map(key).chain(credentials).collect()
+}

@@ -1,0 +1,164 @@
+//! Creates a VM from a backup. Like a clone, it gets a new uid and new MAC addresses.
+//!
+//! The definition comes from a repository, so it is validated like a user's request. References
+//! that the project cannot resolve are dropped if the VM works without them.
+
+use novacron_model::backup::restore::BackupRestoreRequest;
+use novacron_model::backup::{DEFINITION, VmDefinition};
+use novacron_model::compute::vm::{Disk, Ha, VmSpec, VmStatus};
+use novacron_model::request::DraftMeta;
+use novacron_model::task::{Action, LogLine};
+use novacron_model::{Backup, Error, Group, Image, Name, Object, Result, Task, Vm, key, network};
+use novacron_store::{Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::create::attach_all;
+use super::{check, disks, ha, hardware, ports, schedule};
+use crate::admission::{ProjectRef, Request};
+use crate::backup::restore::RestoreSource;
+use crate::{reference, task};
+
+/// Adds the VM and its volumes to `txn`, and returns its task.
+pub(crate) fn create_from_backup(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    source: &RestoreSource<'_>,
+) -> Result<Uuid> {
+    let (state, project, backup) = (request.state, request.project_ref()?, source.backup);
+    let backup_key = key::object::<Backup>(Some(project.uid), backup.name());
+    let VmDefinition { mut spec, labels } = object::section(state, &backup_key, DEFINITION)?
+        .ok_or_else(|| {
+            Error::internal(format!("backup \"{}\" has no definition", backup.name()))
+        })?;
+    let name = source.body.name.as_ref().unwrap_or(&backup.spec.vm);
+    let draft = DraftMeta { name: name.to_string(), labels, ..DraftMeta::default() };
+    let meta = request.new_meta::<Vm>(txn, draft).map_err(|error| {
+        error.at("name").hint("choose another name with --as, or use --in-place")
+    })?;
+    spec.run = source.body.run;
+    if let Some(cloud_init) = &mut spec.cloud_init {
+        cloud_init.hostname.take_if(|_| *name != backup.spec.vm);
+        check::cloud_init(request, cloud_init, None)?;
+    }
+    resolve_boot_image(state, txn, &project, &spec)?;
+    connect_nics(&mut spec, source.body)?;
+    let mut log = drop_missing_references(state, &project, &mut spec)?;
+    log.extend(drop_unavailable_ports(state, &project, &mut spec));
+    let rows = hardware::rows(state, txn, &project, &mut spec, None)?;
+    let mut disks = disks::Disks::default();
+    let mut targets = Vec::new();
+    for disk in &mut spec.disks {
+        let volume_name = Name::new(format!("{name}-{}", disk.name)).map_err(|it| it.at("name"))?;
+        let stored = source.disk(&disk.name)?;
+        disks.created.push(source.new_volume(request, txn, stored, volume_name.to_string())?);
+        targets.push((disk.name.clone(), volume_name.clone()));
+        let (volume, owned) = (Some(volume_name), true);
+        *disk = Disk { volume, owned, size: None, pool: None, image: None, ..disk.clone() };
+    }
+    if spec.ha != Ha::None && ha::check(state, &project, &spec, &disks.created).is_err() {
+        spec.ha = Ha::None;
+        log.push("high availability is off, because the disks are not on shared storage".into());
+    }
+    super::max_size::for_new_vm(state, &mut spec)?;
+    check_spec(state, &project, &spec, &disks)?;
+    let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
+    request.put_new(txn, &vm, rows)?;
+    attach_all(request, txn, &project, &vm, disks)?;
+    let task = task::begin(request, txn, Action::Create, &vm, 0)?;
+    source.begin(request, txn, task, &targets)?;
+    let log: Vec<_> = log.into_iter().map(|text| LogLine { time: request.now, text }).collect();
+    let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
+    object::put_section(txn, state, &task_key, "log", &log, Vec::new())?;
+    Ok(task)
+}
+
+fn check_spec(
+    state: &Snapshot,
+    project: &ProjectRef,
+    spec: &VmSpec,
+    disks: &disks::Disks,
+) -> Result<()> {
+    check::size(state, spec)?;
+    hardware::check(spec)?;
+    schedule::check(spec)?;
+    ha::check(state, project, spec, &disks.created)?;
+    check::node_selector(spec)
+}
+
+fn resolve_boot_image(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    spec: &VmSpec,
+) -> Result<()> {
+    let Some(image) = &spec.image else { return Ok(()) };
+    let found = reference::image(state, txn, project, &Name::new(image.as_str())?, "spec.image");
+    found.map(drop).map_err(|error| {
+        error.hint("the VM boots the kernel of this image; import the image, then restore again")
+    })
+}
+
+fn connect_nics(spec: &mut VmSpec, body: &BackupRestoreRequest) -> Result<()> {
+    let nics = spec.nics.get_or_insert_default();
+    let originals: Vec<String> = nics
+        .iter()
+        .map(|nic| nic.network.as_ref().map_or(network::DEFAULT, Name::as_str).to_owned())
+        .collect();
+    for (n, mapping) in body.networks.iter().enumerate() {
+        if body.networks[..n].iter().any(|earlier| earlier.from == mapping.from) {
+            let message = format!("network \"{}\" is mapped twice", mapping.from);
+            return Err(Error::invalid(format!("networks[{n}].from"), message));
+        }
+        // A mistyped name would otherwise leave the copy on the production network.
+        if !originals.iter().any(|original| original == mapping.from.as_str()) {
+            let message = format!("the VM has no NIC on network \"{}\"", mapping.from);
+            return Err(Error::invalid(format!("networks[{n}].from"), message));
+        }
+    }
+    for (nic, original) in nics.iter_mut().zip(&originals) {
+        if let Some(mapping) = body.networks.iter().find(|it| it.from.as_str() == original) {
+            nic.network = Some(mapping.to.clone());
+        }
+    }
+    if body.disconnected {
+        nics.clear();
+    }
+    Ok(())
+}
+
+/// Returns a log line for each reference that it drops.
+fn drop_missing_references(
+    state: &Snapshot,
+    project: &ProjectRef,
+    spec: &mut VmSpec,
+) -> Result<Vec<String>> {
+    let mut log = Vec::new();
+    for name in std::mem::take(&mut spec.groups) {
+        match object::get::<Group>(state, Some(project.uid), name.as_str())? {
+            Some(_) => spec.groups.push(name),
+            None => log.push(format!("group \"{name}\" does not exist; the VM does not join it")),
+        }
+    }
+    for cdrom in &mut spec.cdroms {
+        let Some(name) = cdrom.image.take() else { continue };
+        match object::get::<Image>(state, Some(project.uid), name.as_str())? {
+            Some(_) => cdrom.image = Some(name),
+            None => log.push(format!("image \"{name}\" does not exist; its drive is empty")),
+        }
+    }
+    Ok(log)
+}
+
+/// Drops all forwarded ports if any cannot be used, as when the original VM still has it.
+fn drop_unavailable_ports(
+    state: &Snapshot,
+    project: &ProjectRef,
+    spec: &mut VmSpec,
+) -> Option<String> {
+    let nics = spec.nics.as_mut().filter(|nics| nics.iter().any(|nic| !nic.ports.is_empty()))?;
+    let error = ports::resolve_ports(state, &mut Txn::new(), project, nics, None).err()?;
+    for nic in nics {
+        nic.ports.clear();
+    }
+    Some(format!("no ports are forwarded: {error}"))
+}

@@ -1,0 +1,111 @@
+//! Hooks of repositories, backups, backup keys and backup jobs.
+
+use novacron_model::backup::DEFINITION;
+use novacron_model::backup::job::FOUND;
+use novacron_model::{Backup, BackupJob, BackupKey, Name, Repository, Vm, key};
+use novacron_store::version::BACKUPS;
+use novacron_store::{Snapshot, object};
+
+use super::{Controlled, Hooks, QuotaUsage, Since, TaskHooks};
+use crate::backup::{self, job, repository, restore, secrets};
+use crate::cluster::worker::{References, Sections, WorkerRules, Write};
+use crate::storage::storage_placement::LOCATION;
+
+/// The rules of an object whose `#location` assigns it to a node.
+const ASSIGNED: WorkerRules = WorkerRules {
+    global: None,
+    sections: Sections::All,
+    references: None,
+    follow_from_index: false,
+    assignment: Some(|key| Some(key::section(key, LOCATION))),
+    writes: &[],
+};
+
+impl Controlled for Repository {
+    const HOOKS: Hooks = Hooks {
+        since: Since::Version(BACKUPS, "a backup repository"),
+        planner: Some(|state, key, now, _| repository::plan(state, key, now)),
+        related: None,
+        quota: QuotaUsage::None,
+        tasks: None,
+        worker: Some(WorkerRules { writes: &[("check", Write::Assigned)], ..ASSIGNED }),
+    };
+}
+
+impl Controlled for Backup {
+    const HOOKS: Hooks = Hooks {
+        since: Since::Version(BACKUPS, "a backup"),
+        planner: Some(|state, key, now, _| backup::plan(state, key, now)),
+        related: None,
+        quota: QuotaUsage::None,
+        tasks: Some(TaskHooks {
+            goal: |state, project, task, _| backup::goal(state, project, task),
+            progress_node: backup_progress_node,
+        }),
+        worker: Some(WorkerRules {
+            references: Some(backup_references),
+            writes: &[
+                ("data", Write::Assigned),
+                (DEFINITION, Write::Assigned),
+                ("error", Write::Assigned),
+                ("delete_error", Write::Assigned),
+                (key::CLEANED, Write::Assigned),
+            ],
+            ..ASSIGNED
+        }),
+    };
+}
+
+impl Controlled for BackupKey {
+    const HOOKS: Hooks = Hooks {
+        since: Since::Version(BACKUPS, "a backup key"),
+        planner: None,
+        related: None,
+        quota: QuotaUsage::None,
+        tasks: None,
+        worker: Some(WorkerRules::REFERENCED),
+    };
+}
+
+impl Controlled for BackupJob {
+    const HOOKS: Hooks = Hooks {
+        since: Since::Version(BACKUPS, "a backup job"),
+        planner: Some(|state, key, now, _| job::plan(state, key, now)),
+        related: None,
+        quota: QuotaUsage::None,
+        tasks: Some(TaskHooks {
+            goal: |state, project, task, _| job::goal(state, project, task),
+            progress_node: |state, key| {
+                Some(object::by_key::<Self>(state, key).ok()??.status.location?.node)
+            },
+        }),
+        worker: Some(WorkerRules {
+            references: Some(job_references),
+            writes: &[("result", Write::Assigned), (FOUND, Write::Assigned)],
+            ..ASSIGNED
+        }),
+    };
+}
+
+fn backup_progress_node(state: &Snapshot, key: &str) -> Option<Name> {
+    let backup = object::by_key::<Backup>(state, key).ok()??;
+    restore::in_place_node(state, &backup).or(backup.status.location.map(|it| it.node))
+}
+
+fn backup_references(state: &Snapshot, key: &str, references: &mut References) {
+    let Ok(Some(backup)) = object::by_key::<Backup>(state, key) else { return };
+    references.add_project(&backup);
+    secrets::add_references(state, key, references);
+    if backup.status.is_unfinished() {
+        references.add::<Vm>(backup.spec.vm.as_str());
+    }
+}
+
+fn job_references(state: &Snapshot, key: &str, references: &mut References) {
+    let Ok(Some(job)) = object::by_key::<BackupJob>(state, key) else { return };
+    references.add_project(&job);
+    secrets::add_references(state, key, references);
+    if let Some(backup) = &job.spec.backup {
+        references.add::<Backup>(backup.as_str());
+    }
+}

@@ -1,0 +1,106 @@
+//! The `backups` capability: changed-block tracking, and point-in-time NBD exports of a VM's disks.
+//!
+//! ```text
+//!  prepare ─▶ capture ─▶ export ─▶ the caller reads ─▶ release
+//! ```
+//!
+//! A dirty bitmap records at least every write since its creation. The caller decides from its
+//! name which backup it continues. One VM has one capture at a time.
+
+use std::path::PathBuf;
+
+use async_trait::async_trait;
+use futures::future::BoxFuture;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Bytes, Result};
+use uuid::Uuid;
+
+use crate::{Duplex, Handle};
+
+/// A disk's file, whether or not a guest has it open.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DiskFile {
+    pub path: PathBuf,
+    pub format: DiskFormat,
+    pub backing: Option<(PathBuf, DiskFormat)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DirtyBitmap {
+    pub name: String,
+    /// False if it may have missed writes, as after a crash.
+    pub consistent: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct Capture {
+    pub vm: Uuid,
+    /// The live guest, if there is one.
+    pub handle: Option<Handle>,
+    pub disks: Vec<CaptureDisk>,
+    /// The name of the bitmap to create on every disk.
+    pub new_bitmap: String,
+    /// Per disk. When it is used up, the export fails and the guest continues.
+    pub scratch_limit: Option<Bytes>,
+}
+
+#[derive(Debug, Clone)]
+pub struct CaptureDisk {
+    pub file: DiskFile,
+    pub size: Bytes,
+    /// The consistent bitmap to export with the disk.
+    pub base_bitmap: Option<String>,
+}
+
+/// A connection to an NBD server, before the handshake.
+pub struct NbdExport {
+    pub stream: Box<dyn Duplex>,
+    pub name: String,
+}
+
+pub struct DiskExport {
+    /// The disk at the instant of the capture.
+    pub view: NbdExport,
+    /// The name under which `view` offers the base bitmap.
+    pub bitmap: Option<String>,
+    /// The disk as the guest sees it now. If present, `view` cannot tell its holes from backing
+    /// data: a range is empty if it is zero here and, when queried afterwards, a hole in `view`.
+    pub current: Option<NbdExport>,
+    /// Ends the export's own process, if it has one.
+    pub close: BoxFuture<'static, ()>,
+}
+
+/// Writes a disk with data that it reads from the NBD server on `stream`.
+pub struct DiskWriter {
+    pub stream: Box<dyn Duplex>,
+    /// Completes when the data is durable. Dropping it stops the writer.
+    pub done: BoxFuture<'static, Result<()>>,
+}
+
+#[async_trait]
+pub trait Backups: Send + Sync {
+    async fn bitmaps(&self, handle: Option<&Handle>, disk: &DiskFile) -> Result<Vec<DirtyBitmap>>;
+
+    async fn remove_bitmap(
+        &self,
+        handle: Option<&Handle>,
+        disk: &DiskFile,
+        name: &str,
+    ) -> Result<()>;
+
+    /// Creates the new bitmaps, and does all slow work that the capture needs.
+    async fn prepare(&self, capture: &Capture) -> Result<()>;
+
+    /// Fixes the content of all disks at one instant. It is quick enough for a frozen guest.
+    async fn capture(&self, capture: &Capture) -> Result<()>;
+
+    /// Exports the captured disks, in order.
+    async fn export(&self, capture: &Capture) -> Result<Vec<DiskExport>>;
+
+    /// Removes everything but the bitmaps of a capture in any stage, also one that an earlier
+    /// daemon began. Idempotent.
+    async fn release(&self, vm: Uuid) -> Result<()>;
+
+    /// Starts to overwrite a disk that no guest uses. `is_empty` allows it to skip zeros.
+    async fn write_disk(&self, disk: &DiskFile, is_empty: bool) -> Result<DiskWriter>;
+}

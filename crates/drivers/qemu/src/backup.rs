@@ -1,0 +1,104 @@
+//! The `backups` capability. QEMU serves the disks that a guest has open (`live`), and QEMU's tools
+//! serve the others (`offline`).
+
+mod live;
+mod offline;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use novacron_driver::Handle;
+use novacron_driver::backup::{Backups, Capture, DirtyBitmap, DiskExport, DiskFile, DiskWriter};
+use novacron_model::Result;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_storage::QemuImg;
+use uuid::Uuid;
+
+use super::QemuHypervisor;
+use super::guest::Guest;
+
+impl QemuHypervisor {
+    /// The guest and its block node, if it has the disk open.
+    async fn open_node(
+        &self,
+        handle: Option<&Handle>,
+        disk: &DiskFile,
+    ) -> Result<Option<(Arc<Guest>, String)>> {
+        let Some(handle) = handle else { return Ok(None) };
+        let guest = self.guest(handle)?;
+        Ok(guest.node_at(&disk.path).await?.map(|node| (guest, node)))
+    }
+
+    pub(super) fn image_tool(&self) -> QemuImg {
+        QemuImg::new(self.qemu_img_binary())
+    }
+}
+
+#[async_trait]
+impl Backups for QemuHypervisor {
+    async fn bitmaps(&self, handle: Option<&Handle>, disk: &DiskFile) -> Result<Vec<DirtyBitmap>> {
+        if let Some((guest, node)) = self.open_node(handle, disk).await? {
+            let all = guest.dirty_bitmaps().await?.into_iter();
+            return Ok(all.filter(|(owner, _)| *owner == node).map(|(_, bitmap)| bitmap).collect());
+        }
+        if disk.format == DiskFormat::Raw {
+            return Ok(Vec::new());
+        }
+        let stored = self.image_tool().bitmaps(&disk.path).await?.into_iter();
+        Ok(stored.map(|it| DirtyBitmap { name: it.name, consistent: it.consistent }).collect())
+    }
+
+    async fn remove_bitmap(
+        &self,
+        handle: Option<&Handle>,
+        disk: &DiskFile,
+        name: &str,
+    ) -> Result<()> {
+        match self.open_node(handle, disk).await? {
+            Some((guest, node)) => guest.remove_bitmap(&node, name).await,
+            None => self.image_tool().remove_bitmap(&disk.path, name).await,
+        }
+    }
+
+    async fn prepare(&self, capture: &Capture) -> Result<()> {
+        for disk in &capture.disks {
+            match self.open_node(capture.handle.as_ref(), &disk.file).await? {
+                Some((guest, node)) => guest.prepare_capture(&node, disk, capture).await?,
+                None if disk.file.format == DiskFormat::Qcow2 => {
+                    self.image_tool().add_bitmap(&disk.file.path, &capture.new_bitmap).await?;
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn capture(&self, capture: &Capture) -> Result<()> {
+        let Some(handle) = &capture.handle else { return Ok(()) };
+        self.guest(handle)?.start_capture().await
+    }
+
+    async fn export(&self, capture: &Capture) -> Result<Vec<DiskExport>> {
+        let mut exports = Vec::new();
+        for disk in &capture.disks {
+            exports.push(match self.open_node(capture.handle.as_ref(), &disk.file).await? {
+                Some((guest, node)) => guest.export_capture(&node, disk).await?,
+                None => {
+                    offline::export(self.qemu_img_binary(), &self.run_dir(capture.vm), disk).await?
+                }
+            });
+        }
+        Ok(exports)
+    }
+
+    async fn release(&self, vm: Uuid) -> Result<()> {
+        let Some(guest) = self.shared.find(vm)? else {
+            return self.run_dir(vm).remove_socket(live::SOCKET);
+        };
+        guest.release_capture().await
+    }
+
+    async fn write_disk(&self, disk: &DiskFile, is_empty: bool) -> Result<DiskWriter> {
+        offline::write(self.qemu_img_binary(), disk, is_empty)
+    }
+}

@@ -1,0 +1,251 @@
+//! Point-in-time views of a live guest's disks, by copy-before-write to scratch files.
+//!
+//! ```text
+//!  device ─▶ switch ─▶ filter ─▶ disk         NBD ─▶ view ─▶ filter
+//!                        └─▶ scratch ─▶ window ─▶ unlinked file
+//! ```
+//!
+//! Each `switch` first points at its disk. One `blockdev-reopen` points all of them at their
+//! filters, which is the instant of the backup. The new bitmap starts before that instant and the
+//! old one is copied after it, so both cover at least the writes that they must.
+//!
+//! `window` bounds the scratch file even while no daemon runs. A failed or slow copy breaks the
+//! view, never the guest's write. A `blockdev-backup` job cannot do that before QEMU 10.1.
+
+use std::fs::{self, File};
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use futures::FutureExt;
+use novacron_driver::backup::{Capture, CaptureDisk, DirtyBitmap, DiskExport, NbdExport};
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Bytes, Code, Error, Result};
+use novacron_storage::qcow2;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::guest::Guest;
+use crate::run_dir::io_failed;
+
+pub(super) const SOCKET: &str = "backup.sock";
+const SCRATCH_FILE: &str = "backup-scratch.qcow2";
+const SCRATCH_MIN: Bytes = Bytes::mib(4);
+/// The disabled copy of the base bitmap; NBD cannot export one that still changes.
+const EXPORTED_BITMAP: &str = "novacron-export";
+/// How long a guest's write may wait for the scratch file, in seconds.
+const COPY_TIMEOUT: u32 = 5;
+
+/// The name of a helper node of a disk's node. QEMU allows 31 characters.
+fn helper(role: &str, disk: &str) -> String {
+    let hash = Sha256::digest(disk);
+    format!("backup-{role}-{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]))
+}
+
+fn switch_options(disk: &str, target: &str) -> Value {
+    let name = helper("switch", disk);
+    json!({"driver": "raw", "node-name": name, "file": target, "discard": "unmap"})
+}
+
+impl Guest {
+    /// All named bitmaps, each with its node's name.
+    pub(crate) async fn dirty_bitmaps(&self) -> Result<Vec<(String, DirtyBitmap)>> {
+        let mut all = Vec::new();
+        for node in self.block_nodes().await? {
+            for bitmap in node["dirty-bitmaps"].as_array().into_iter().flatten() {
+                let Some((node, name)) = node["node-name"].as_str().zip(bitmap["name"].as_str())
+                else {
+                    continue;
+                };
+                let consistent = bitmap["inconsistent"] != true && bitmap["recording"] == true;
+                all.push((node.to_owned(), DirtyBitmap { name: name.to_owned(), consistent }));
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn remove_bitmap(&self, node: &str, name: &str) -> Result<()> {
+        self.call("block-dirty-bitmap-remove", json!({"node": node, "name": name})).await.map(drop)
+    }
+
+    /// Removes the bitmaps that a crash left inconsistent, which block resizes and migrations.
+    /// Returns whether any bitmap remains.
+    pub(crate) async fn remove_inconsistent_bitmaps(&self) -> Result<bool> {
+        let mut any_left = false;
+        for (node, bitmap) in self.dirty_bitmaps().await? {
+            if bitmap.consistent || bitmap.name == EXPORTED_BITMAP {
+                any_left = true;
+            } else {
+                self.remove_bitmap(&node, &bitmap.name).await?;
+            }
+        }
+        Ok(any_left)
+    }
+
+    pub(super) async fn prepare_capture(
+        &self,
+        node: &str,
+        disk: &CaptureDisk,
+        capture: &Capture,
+    ) -> Result<()> {
+        let persistent = disk.file.format == DiskFormat::Qcow2;
+        let bitmap = json!({"node": node, "name": capture.new_bitmap, "persistent": persistent});
+        self.call("block-dirty-bitmap-add", bitmap).await?;
+        self.add_scratch(node, capture).await?;
+        self.call("blockdev-add", switch_options(node, node)).await?;
+        self.redirect_device(node, &helper("switch", node)).await?;
+        let filter = json!({
+            "driver": "copy-before-write", "node-name": helper("filter", node), "file": node,
+            "target": helper("scratch", node), "discard": "unmap",
+            "on-cbw-error": "break-snapshot", "cbw-timeout": COPY_TIMEOUT,
+        });
+        self.call("blockdev-add", filter).await.map(drop)
+    }
+
+    async fn add_scratch(&self, node: &str, capture: &Capture) -> Result<()> {
+        let nodes = self.block_nodes().await?;
+        let info = nodes.iter().find(|info| info["node-name"] == node);
+        let size = info.and_then(|info| info["image"]["virtual-size"].as_u64());
+        let size =
+            size.ok_or_else(|| Error::internal(format!("QEMU reports no size of {node}")))?;
+        let limit = scratch_limit(self.run.path(), size, capture)?;
+        let path = self.run.path().join(SCRATCH_FILE);
+        let create = || {
+            // A daemon that died here left a file that QEMU may have open.
+            let _ = fs::remove_file(&path);
+            let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+            qcow2::create(&file, Bytes(size), None)?;
+            file.set_len(limit)
+        };
+        create().map_err(|error| io_failed("create", &path, &error))?;
+        self.remove_fdset(&path).await?;
+        let window = helper("window", node);
+        let file = json!({"driver": "file", "filename": path, "cache": {"no-flush": true}});
+        let options = json!({"driver": "raw", "node-name": window, "size": limit, "file": file});
+        let added = self.add_block(options).await;
+        fs::remove_file(&path).map_err(|error| io_failed("remove", &path, &error))?;
+        added?;
+        let scratch = json!({
+            "driver": "qcow2", "node-name": helper("scratch", node), "file": window,
+            "backing": null,
+        });
+        self.call("blockdev-add", scratch).await.map(drop)
+    }
+
+    /// Connects the device that uses node `from`, if there is one, to node `to`.
+    async fn redirect_device(&self, from: &str, to: &str) -> Result<()> {
+        let blocks = self.call("query-block", Value::Null).await?;
+        let mut blocks = blocks.as_array().map_or(&[][..], Vec::as_slice).iter();
+        let Some(block) = blocks.find(|block| block["inserted"]["node-name"] == from) else {
+            return Ok(());
+        };
+        let change = json!({"path": block["qdev"], "property": "drive", "value": to});
+        self.call("qom-set", change).await.map(drop)
+    }
+
+    async fn node_names(&self) -> Result<Vec<String>> {
+        let nodes = self.block_nodes().await?;
+        Ok(nodes.iter().filter_map(|node| node["node-name"].as_str().map(str::to_owned)).collect())
+    }
+
+    pub(super) async fn start_capture(&self) -> Result<()> {
+        let names = self.node_names().await?;
+        let prepared = names.iter().filter(|node| names.contains(&helper("filter", node)));
+        let options: Vec<Value> =
+            prepared.map(|node| switch_options(node, &helper("filter", node))).collect();
+        if options.is_empty() {
+            return Ok(());
+        }
+        self.call("blockdev-reopen", json!({"options": options})).await.map(drop)
+    }
+
+    pub(super) async fn export_capture(
+        &self,
+        node: &str,
+        disk: &CaptureDisk,
+    ) -> Result<DiskExport> {
+        if !self.run.has(SOCKET) {
+            // QEMU has one NBD server. A guest that arrived paused still runs its migration's.
+            self.stop_nbd_server().await?;
+            let socket = self.run.listen(SOCKET)?;
+            let name = self.pass_socket("backup", socket.as_fd()).await?;
+            let address = json!({"type": "fd", "data": {"str": name}});
+            self.call_on_socket(&name, "nbd-server-start", json!({"addr": address})).await?;
+        }
+        let view = helper("view", node);
+        let options = json!({
+            "driver": "snapshot-access", "node-name": view, "file": helper("filter", node),
+            "read-only": true,
+        });
+        self.call("blockdev-add", options).await?;
+        let mut bitmaps = Vec::new();
+        if let Some(base) = &disk.base_bitmap {
+            let add = json!({"node": node, "name": EXPORTED_BITMAP, "disabled": true});
+            let merge = json!({"node": node, "target": EXPORTED_BITMAP, "bitmaps": [base]});
+            self.call("block-dirty-bitmap-add", add).await?;
+            self.call("block-dirty-bitmap-merge", merge).await?;
+            bitmaps.push(json!({"node": node, "name": EXPORTED_BITMAP}));
+        }
+        Ok(DiskExport {
+            view: self.export_node(&view, view.clone(), &bitmaps).await?,
+            bitmap: disk.base_bitmap.as_ref().map(|_| EXPORTED_BITMAP.to_owned()),
+            current: Some(self.export_node(node, helper("current", node), &[]).await?),
+            close: futures::future::ready(()).boxed(),
+        })
+    }
+
+    async fn export_node(&self, node: &str, name: String, bitmaps: &[Value]) -> Result<NbdExport> {
+        let export =
+            json!({"type": "nbd", "id": name, "name": name, "node-name": node, "bitmaps": bitmaps});
+        self.call("block-export-add", export).await?;
+        let stream = self.run.connect(SOCKET).await;
+        let stream = stream.map_err(|error| io_failed("connect in", self.run.path(), &error))?;
+        Ok(NbdExport { stream: Box::new(stream), name })
+    }
+
+    pub(super) async fn release_capture(&self) -> Result<()> {
+        if self.run.has(SOCKET) {
+            match self.call("nbd-server-stop", Value::Null).await {
+                Err(error) if !error.message.contains("not running") => return Err(error),
+                _ => self.run.remove_socket(SOCKET)?,
+            }
+        }
+        let names = self.node_names().await?;
+        for node in &names {
+            for role in ["view", "switch", "filter", "scratch", "window"] {
+                let name = helper(role, node);
+                if !names.contains(&name) {
+                    continue;
+                }
+                if role == "switch" {
+                    // A filter that is in use lets nobody else write to the disk.
+                    let options = [switch_options(node, node)];
+                    self.call("blockdev-reopen", json!({"options": options})).await?;
+                    self.redirect_device(&name, node).await?;
+                }
+                self.call("blockdev-del", json!({"node-name": name})).await?;
+            }
+        }
+        for (node, bitmap) in self.dirty_bitmaps().await? {
+            if bitmap.name == EXPORTED_BITMAP {
+                self.remove_bitmap(&node, &bitmap.name).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The size of one disk's scratch file. Half the free space stays for the guests' own disks, which
+/// may be on the same file system.
+fn scratch_limit(directory: &Path, disk_size: u64, capture: &Capture) -> Result<u64> {
+    let stats = rustix::fs::statvfs(directory);
+    let stats = stats.map_err(|error| io_failed("measure", directory, &error.into()))?;
+    let share = stats.f_bavail.saturating_mul(stats.f_frsize) / 2 / capture.disks.len() as u64;
+    let whole_disk = disk_size + disk_size / 1000 + Bytes::mib(64).0;
+    let limit = share.min(whole_disk).min(capture.scratch_limit.map_or(u64::MAX, |limit| limit.0));
+    if limit < SCRATCH_MIN.0 {
+        let message = "the node's data directory has no space for the backup's scratch files";
+        return Err(Error::new(Code::StorageFull, message).hint("free space on the VM's node"));
+    }
+    Ok(limit - limit % Bytes::MIB)
+}

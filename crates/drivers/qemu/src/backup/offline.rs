@@ -1,0 +1,106 @@
+//! Reads and writes disks that no guest has open, with `qemu-nbd` and `qemu-img`. Both die with the
+//! daemon.
+
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use futures::FutureExt;
+use novacron_driver::backup::{CaptureDisk, DiskExport, DiskFile, DiskWriter, NbdExport};
+use novacron_model::{Error, Result};
+use novacron_storage::qemu_img::die_with;
+use novacron_storage::{io_error, layers, qcow2};
+use rustix::process::getpid;
+use tokio::net::UnixStream;
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep};
+
+use crate::run_dir::RunDir;
+
+const SOCKET: &str = "offline-backup.sock";
+const START_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+pub(super) async fn export(
+    qemu_img: &Path,
+    run: &RunDir,
+    disk: &CaptureDisk,
+) -> Result<DiskExport> {
+    run.create()?;
+    run.remove_socket(SOCKET)?;
+    let mut command = Command::new(qemu_img.with_file_name("qemu-nbd"));
+    // The directory's own path may be too long for a socket.
+    command.current_dir(run.path()).arg(format!("--socket=/proc/self/cwd/{SOCKET}"));
+    command.args(disk.base_bitmap.iter().map(|name| format!("--bitmap={name}")));
+    command.args(["--read-only", "--image-opts"]).arg(image_options(&disk.file)?);
+    let mut child = spawn(command.stdin(Stdio::null()), "qemu-nbd")?;
+    let deadline = Instant::now() + START_TIMEOUT;
+    let stream = loop {
+        if let Ok(stream) = run.connect(SOCKET).await {
+            break stream;
+        }
+        if Instant::now() > deadline || !matches!(child.try_wait(), Ok(None)) {
+            // It has usually exited already.
+            let _ = child.start_kill();
+            wait(child, &disk.file.path).await?;
+            return Err(Error::unavailable("qemu-nbd exited without exporting the disk"));
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    run.remove_socket(SOCKET)?;
+    Ok(DiskExport {
+        view: NbdExport { stream: Box::new(stream), name: String::new() },
+        bitmap: disk.base_bitmap.clone(),
+        current: None,
+        // It only reads. Waiting for its exit ensures that the disk is unlocked.
+        close: async move { drop(child.kill().await) }.boxed(),
+    })
+}
+
+pub(super) fn write(qemu_img: &Path, disk: &DiskFile, is_empty: bool) -> Result<DiskWriter> {
+    let no_pair = |error| Error::internal(format!("no socket pair for a restore: {error}"));
+    let (local, remote) = UnixStream::pair().map_err(no_pair)?;
+    let remote = OwnedFd::from(remote.into_std().map_err(no_pair)?);
+    let mut command = Command::new(qemu_img);
+    // The default cache mode of `convert` never flushes.
+    command.args(["convert", "-n", "-W", "-t", "writeback", "--image-opts", "--target-image-opts"]);
+    command.args(is_empty.then_some("--target-is-zero"));
+    command.arg("driver=nbd,server.type=fd,server.str=0").arg(image_options(disk)?);
+    let (child, path) = (spawn(command.stdin(remote), "qemu-img")?, disk.path.clone());
+    let done = async move {
+        wait(child, &path).await?;
+        // `qemu-img` ignores errors of its final flush.
+        let file = tokio::fs::File::open(&path).await.map_err(io_error::at(&path, "open"))?;
+        file.sync_all().await.map_err(io_error::at(&path, "write"))
+    };
+    Ok(DiskWriter { stream: Box::new(local), done: done.boxed() })
+}
+
+fn image_options(disk: &DiskFile) -> Result<String> {
+    qcow2::check_names((&disk.path, disk.format), disk.backing.is_some())?;
+    let backing = disk.backing.as_ref().map(|(path, format)| (path.as_path(), *format));
+    Ok(layers::options((&disk.path, disk.format), backing))
+}
+
+fn spawn(command: &mut Command, program: &str) -> Result<Child> {
+    command.env("LC_ALL", "C").stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+    die_with(command, getpid());
+    command.spawn().map_err(|error| {
+        Error::unavailable(format!("{program} cannot be run: {error}")).hint("install qemu-utils")
+    })
+}
+
+async fn wait(child: Child, disk: &Path) -> Result<()> {
+    let output = child.wait_with_output().await;
+    let output = output.map_err(|error| Error::internal(format!("a disk tool failed: {error}")))?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    if output.status.success() {
+        Ok(())
+    } else if io_error::is_no_space(&stderr) {
+        Err(io_error::full(disk))
+    } else {
+        let reason = stderr.lines().next().map_or_else(|| output.status.to_string(), str::to_owned);
+        Err(Error::unavailable(reason))
+    }
+}

@@ -1,0 +1,201 @@
+//! Backups of VMs, and the repositories, keys and jobs that go with them.
+
+pub mod job;
+pub mod key;
+pub mod repository;
+pub mod restore;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use self::restore::BackupRestoreRequest;
+use crate::compute::vm::VmSpec;
+use crate::error::Error;
+use crate::kind::{
+    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    VerbResponse, Visibility, WriteCheck,
+};
+use crate::meta::{Kind, Meta, Scope};
+use crate::name::Name;
+use crate::storage::snapshot::Consistency;
+use crate::storage::volume::{DiskFormat, IoLimits, Location};
+use crate::units::{Bytes, Time};
+
+/// The section that holds a backup's [`VmDefinition`]. The API never returns it, because cloud-init
+/// data often holds secrets.
+pub const DEFINITION: &str = "definition";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Backup;
+
+impl Kind for Backup {
+    const KIND: &'static str = "backup";
+    const PLURAL: &'static str = "backups";
+    const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Backup,
+        display_name: "backup",
+        allows: Allows::ALL,
+        verbs: VERBS,
+        rbac: Rbac::of(Area::Workloads),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Blocks,
+        agent: AgentWork::BackupActor,
+    };
+    type Spec = BackupSpec;
+    type Status = BackupStatus;
+
+    fn summarize(meta: &Meta, _spec: &BackupSpec, status: &mut BackupStatus) {
+        let message = |error: &Error| error.message.clone();
+        let is_damaged = status.verification.is_some_and(|verification| !verification.intact);
+        (status.state, status.reason) = match (&status.data, &status.error) {
+            _ if meta.deleting.is_some() => {
+                (BackupState::Deleting, status.delete_error.as_ref().map(message))
+            }
+            (Some(_), _) if is_damaged => {
+                let reason = "verification found damaged or missing data";
+                (BackupState::Damaged, Some(reason.to_owned()))
+            }
+            (Some(_), _) => (BackupState::Ready, None),
+            (None, Some(error)) => (BackupState::Failed, Some(message(error))),
+            (None, None) => (BackupState::Creating, None),
+        };
+    }
+}
+
+const VERBS: &[Verb] = &[Verb::new(
+    "restore",
+    "Restores the VM or one of its disks, as a copy or in place.",
+    Some(Body::optional::<BackupRestoreRequest>()),
+    VerbResponse::Task,
+)];
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupSpec {
+    /// The VM to back up. The backup outlives it.
+    pub vm: Name,
+    pub repository: Name,
+    /// The backup key that encrypts it. The key `default` is generated on first use.
+    #[serde(default = "key::default_name")]
+    pub key: Name,
+    /// Upload limit in bytes per second; unlimited if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bytes>,
+    /// Read all data even if change tracking is available.
+    #[serde(default)]
+    pub rescan: bool,
+    /// Space per disk for the old data that the guest overwrites during the backup. The default
+    /// and maximum is a share of half the free space in the node's data directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scratch_limit: Option<Bytes>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupStatus {
+    /// Derived from the other fields.
+    #[serde(default)]
+    pub state: BackupState,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Absent for a backup that a scan found. Writer: admission, once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<BackupSource>,
+    /// The node that is creating or deleting it. Writer: the backup controller; admission creates
+    /// it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<Location>,
+    /// Writer: the agent of `location.node`, or the scan that found the backup; once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<BackupData>,
+    /// Why the backup failed. Writer: the agent of `location.node`, or the backup controller when
+    /// it takes the work away from that node; once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<Error>,
+    /// Why the last attempt to delete it failed. Writer: the agent of `location.node`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delete_error: Option<Error>,
+    /// The latest verification. Writer: the backup job controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<BackupVerification>,
+}
+
+impl BackupStatus {
+    /// Whether the backup has neither succeeded nor failed yet.
+    pub fn is_unfinished(&self) -> bool {
+        self.data.is_none() && self.error.is_none()
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupState {
+    #[default]
+    Creating,
+    Ready,
+    /// Verification found that it cannot be restored completely.
+    Damaged,
+    Failed,
+    Deleting,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupSource {
+    pub vm_uid: Uuid,
+    /// The repository held no backup of this VM when this one was requested.
+    pub first: bool,
+}
+
+/// A complete backup. It can be restored without any other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupData {
+    /// Identifies the backup in the repository, on every cluster.
+    pub id: Uuid,
+    pub vm_uid: Uuid,
+    /// The instant that all disks show.
+    pub taken: Time,
+    pub consistency: Consistency,
+    /// Why the backup is only crash-consistent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crash_reason: Option<String>,
+    pub disks: Vec<BackupDisk>,
+    /// Read from the disks.
+    pub read: Bytes,
+    /// Added to the repository, after deduplication and compression.
+    pub stored: Bytes,
+    pub duration_ms: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupDisk {
+    /// The disk's name in the VM.
+    pub name: Name,
+    pub volume_uid: Uuid,
+    pub size: Bytes,
+    pub format: DiskFormat,
+    pub pool: Name,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<IoLimits>,
+    /// Why all data was read. Absent if only the changed blocks were read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rescan_reason: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupVerification {
+    pub time: Time,
+    pub intact: bool,
+}
+
+/// A VM's configuration at the time of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VmDefinition {
+    /// Without the cloud-init password. It has an image only if the VM boots that image's kernel.
+    pub spec: VmSpec,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+}

@@ -1,0 +1,154 @@
+//! Backup jobs: maintenance of one project's data in a repository. Finished jobs are kept for a
+//! day.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use super::{BackupData, BackupSpec, VmDefinition};
+use crate::error::Error;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
+use crate::meta::{Kind, Meta, Scope};
+use crate::name::Name;
+use crate::storage::volume::Location;
+use crate::task::TaskState;
+use crate::units::{Bytes, Seconds, Time};
+
+/// The section in which a scan hands a list of [`FoundBackup`] to the controller, which imports
+/// them and deletes the section. The API never returns it.
+pub const FOUND: &str = "found";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BackupJob;
+
+impl Kind for BackupJob {
+    const KIND: &'static str = "backup-job";
+    const PLURAL: &'static str = "backup-jobs";
+    const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::BackupJob,
+        display_name: "backup job",
+        allows: Allows { create: true, update: false, delete: true },
+        verbs: &[],
+        rbac: Rbac::of(Area::Workloads),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Cascades,
+        agent: AgentWork::BackupActor,
+    };
+    type Spec = BackupJobSpec;
+    type Status = BackupJobStatus;
+
+    fn summarize(_meta: &Meta, _spec: &BackupJobSpec, status: &mut BackupJobStatus) {
+        status.state = match &status.result {
+            Some(_) if status.location.is_some() => TaskState::Running,
+            Some(result) if result.error.is_some() || result.found_damage() => TaskState::Failed,
+            Some(_) => TaskState::Succeeded,
+            None => TaskState::Running,
+        };
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupJobSpec {
+    pub operation: BackupOperation,
+    pub repository: Name,
+    /// For `verify`: the only backup to verify. If absent, all data is verified.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Name>,
+    /// The keys whose data the job covers. Defaults to all keys of the project.
+    #[serde(default)]
+    #[schema(max_items = 64)]
+    pub keys: Vec<Name>,
+    /// For `prune`: how long unused data is kept after a prune has marked it. Defaults to an hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace: Option<Seconds>,
+    /// For `verify`: download limit in bytes per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bytes>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupOperation {
+    /// Reads data back and marks the backups that are damaged.
+    Verify,
+    /// Frees the space of deleted backups.
+    Prune,
+    /// Adds the repository's backups that the project does not list yet.
+    Scan,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupJobStatus {
+    /// Derived from the other fields.
+    #[serde(default)]
+    pub state: TaskState,
+    /// The node that runs the job, until its result has been applied. Writer: the backup job
+    /// controller; admission creates it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<Location>,
+    /// For `scan`. Writer: the backup job controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scan: Option<ScanProgress>,
+    /// Writer: the agent of `location.node`, once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<BackupJobResult>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ScanProgress {
+    /// The number of backups added to the project.
+    pub added: u64,
+    /// The id of the last backup handled. Backups are handled in the order of their ids.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<Uuid>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupJobResult {
+    pub finished: Time,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<Error>,
+    /// The number of backups verified or scanned.
+    #[serde(default)]
+    pub backups: u64,
+    /// Read by `verify`.
+    #[serde(default)]
+    pub verified: Bytes,
+    /// The ids of the backups that cannot be restored completely.
+    #[serde(default)]
+    pub damaged_backups: Vec<Uuid>,
+    /// Up to 100 damaged files, relative to the key's namespace.
+    #[serde(default)]
+    pub damaged_files: Vec<String>,
+    /// Deleted by `prune`.
+    #[serde(default)]
+    pub freed: Bytes,
+    /// Marked by `prune`; a prune after the grace period deletes it.
+    #[serde(default)]
+    pub pending: Bytes,
+}
+
+impl BackupJobResult {
+    pub fn found_damage(&self) -> bool {
+        !self.damaged_backups.is_empty() || !self.damaged_files.is_empty()
+    }
+}
+
+/// A backup that a scan read from a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundBackup {
+    pub name: Name,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    pub spec: BackupSpec,
+    pub data: BackupData,
+    pub definition: VmDefinition,
+}

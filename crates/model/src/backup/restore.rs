@@ -1,0 +1,113 @@
+//! Restore requests, and the status of the volumes that a restore writes.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::compute::vm::Run;
+use crate::error::Error;
+use crate::name::Name;
+
+/// Body of `restore` of a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupRestoreRequest {
+    /// Name of the new VM, or with `disk` of the new volume. Defaults to the original VM's name,
+    /// or to `VM-DISK`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<Name>,
+    /// Restore only this disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<Name>,
+    /// Overwrite the disks of the stopped VM `name` instead of creating a copy. Its configuration
+    /// and snapshots are kept.
+    #[serde(default)]
+    pub in_place: bool,
+    /// Desired run state of the new VM. Defaults to `stopped`.
+    #[serde(default)]
+    pub run: Run,
+    /// The pool of the new volumes. Defaults to each disk's original pool if it exists, and
+    /// otherwise to `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Name>,
+    /// Connects the new VM's NICs to other networks.
+    #[serde(default)]
+    #[schema(max_items = 8)]
+    pub networks: Vec<NetworkMapping>,
+    /// Give the new VM no network connection.
+    #[serde(default)]
+    pub disconnected: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NetworkMapping {
+    /// A network's name in the backup.
+    pub from: Name,
+    pub to: Name,
+}
+
+/// The source of a volume that is being restored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VolumeRestore {
+    /// Identifies the restore; the same for all its volumes.
+    pub request: Uuid,
+    pub mode: RestoreMode,
+    pub backup: Name,
+    pub backup_uid: Uuid,
+    /// The backup's id in the repository.
+    pub id: Uuid,
+    pub repository: Name,
+    pub key: Name,
+    /// The disk's name in the backup.
+    pub disk: Name,
+    /// The first volume of the restore. Its actor does the work that concerns the whole VM.
+    pub first_volume: Name,
+    /// The VM's UEFI variables and TPM state are restored too.
+    pub machine_state: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreMode {
+    /// The volume is new, and becomes ready when it is complete.
+    Copy,
+    /// The volume is overwritten. Its VM does not start meanwhile.
+    InPlace,
+}
+
+/// The progress of a restore that continues after its volume is ready.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RestoreProgress {
+    pub request: Uuid,
+    pub phase: RestorePhase,
+    /// Why the restore was abandoned, or why the last attempt to write failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<Error>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RestorePhase {
+    /// The volume is incomplete. A failed write is retried.
+    Writing,
+    Done,
+    /// The volume is unchanged.
+    Abandoned,
+}
+
+impl crate::storage::volume::VolumeStatus {
+    /// The progress of this restore, once the volume's node has reported any.
+    pub fn restore_progress(&self, request: Uuid) -> Option<&RestoreProgress> {
+        self.restored.as_ref().filter(|progress| progress.request == request)
+    }
+
+    /// The restore that has yet to complete the volume's content.
+    pub fn unfinished_restore(&self) -> Option<&VolumeRestore> {
+        self.restoring.as_ref().filter(|restore| {
+            if restore.mode == RestoreMode::Copy {
+                return self.data.as_ref().is_none_or(|data| data.ready.is_none());
+            }
+            let progress = self.restore_progress(restore.request);
+            progress.is_none_or(|progress| progress.phase == RestorePhase::Writing)
+        })
+    }
+}

@@ -1,0 +1,87 @@
+//! The persistent dirty bitmaps of a qcow2 disk that is not in use.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::Stdio;
+
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Error, Result};
+use rustix::process::getpid;
+use serde_json::Value;
+use tokio::process::Command;
+
+use super::{QemuImg, die_with};
+use crate::qcow2::{Extension, Header, check_names};
+use crate::{io_error, layers};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredBitmap {
+    pub name: String,
+    /// It is enabled, and was saved when the disk was last closed.
+    pub consistent: bool,
+}
+
+impl QemuImg {
+    pub async fn bitmaps(&self, path: &Path) -> Result<Vec<StoredBitmap>> {
+        let header = Header::read(&File::open(path).map_err(io_error::at(path, "open"))?)?;
+        if !header.extensions.contains(&Extension::Bitmaps) {
+            return Ok(Vec::new());
+        }
+        let output = self.run_on_top_layer(&["info", "--output=json"], path, None).await?;
+        let info: Value = serde_json::from_slice(&output).unwrap_or_default();
+        let bitmap = |entry: &Value| {
+            let consistent = entry["flags"] == serde_json::json!(["auto"]);
+            Some(StoredBitmap { name: entry["name"].as_str()?.to_owned(), consistent })
+        };
+        let entries = info["format-specific"]["data"]["bitmaps"].as_array();
+        Ok(entries.into_iter().flatten().filter_map(bitmap).collect())
+    }
+
+    pub async fn add_bitmap(&self, path: &Path, name: &str) -> Result<()> {
+        self.run_on_top_layer(&["bitmap", "--add"], path, Some(name)).await.map(drop)
+    }
+
+    pub async fn remove_bitmap(&self, path: &Path, name: &str) -> Result<()> {
+        self.run_on_top_layer(&["bitmap", "--remove"], path, Some(name)).await.map(drop)
+    }
+
+    /// Removes the bitmaps that `select` returns true for. QEMU refuses to roll back a disk that
+    /// has any, and to resize one that has an inconsistent one.
+    pub async fn remove_bitmaps(
+        &self,
+        path: &Path,
+        select: fn(&StoredBitmap) -> bool,
+    ) -> Result<()> {
+        for bitmap in self.bitmaps(path).await? {
+            if select(&bitmap) {
+                self.remove_bitmap(path, &bitmap.name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a command that leaves the backing file closed, and returns its output.
+    async fn run_on_top_layer(
+        &self,
+        args: &[&str],
+        path: &Path,
+        name: Option<&str>,
+    ) -> Result<Vec<u8>> {
+        check_names((path, DiskFormat::Qcow2), true)?;
+        let mut command = Command::new(&self.program);
+        command.args(args).args(["--image-opts", "--"]);
+        command.arg(layers::own_options((path, DiskFormat::Qcow2))).args(name);
+        command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
+        die_with(&mut command, getpid());
+        let output = command.output().await.map_err(|error| self.absent(&error))?;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        if output.status.success() {
+            Ok(output.stdout)
+        } else if io_error::is_no_space(&stderr) {
+            Err(io_error::full(path))
+        } else {
+            let (path, reason) = (path.display(), stderr.trim());
+            Err(Error::unavailable(format!("cannot access the dirty bitmaps of {path}: {reason}")))
+        }
+    }
+}
