@@ -1,0 +1,6 @@
+//! Backups and restores of real guests, also with crashes, damage and a lost cluster.
+
+mod crashes;
+mod fixture;
+mod recovery;
+mod shadow_copy;

@@ -1,0 +1,93 @@
+//! Recovery on a new cluster, workers, damage, and freeing space.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::fixture::{MIB, assert_same, back_up, create_repository, volume_content};
+use crate::cluster::membership::{server, three_voters, token};
+use crate::support::daemon::{Daemon, list_dir};
+
+/// Creates the stopped VM `web` on a backing image, and returns its disk's content.
+fn create_vm(daemon: &Daemon, directory: &Path, more: &[&str]) -> Vec<u8> {
+    let mut content: Vec<u8> = (0..300_000).flat_map(|n: u32| n.to_le_bytes()).collect();
+    content.resize(8 * MIB, 0);
+    let image = directory.join("image.raw");
+    fs::write(&image, &content).unwrap();
+    daemon.run(&["image", "import", image.to_str().unwrap(), "--name", "base"]);
+    let create = ["create", "web", "--image", "base", "--disk", "8MiB", "--memory", "64MiB"];
+    daemon.run(&[&create[..], more].concat());
+    content
+}
+
+fn packs(vault: &Path) -> Vec<PathBuf> {
+    let namespaces = vault.join("namespaces");
+    let packs = namespaces.join(&list_dir(&namespaces)[0]).join("packs");
+    list_dir(&packs).iter().map(|name| packs.join(name)).collect()
+}
+
+#[test]
+fn a_new_cluster_restores_a_workers_backup_from_the_exported_key() {
+    let outside = tempfile::tempdir().unwrap();
+    let (vault, key) = (outside.path().join("vault"), outside.path().join("key"));
+    let (dir, voters) = three_voters();
+    let join_token = token(&voters[0], &["--role", "worker"]);
+    let mut worker = server(dir.path(), "w", &["--join", &join_token]);
+    worker.up();
+    let old = &voters[0];
+    old.until(&["node", "show", "w"], "ready", |node| node["status"]["state"] == "ready");
+    old.run(&["node", "set", "w", "--zone", "far"]);
+    create_repository(old, &vault);
+    let content = create_vm(old, outside.path(), &["--zone", "far"]);
+    old.run(&["start", "web"]);
+    back_up(old, "one");
+    old.run(&["backup", "restore", "one", "--as", "copy"]);
+    assert_eq!(old.vm("copy")["status"]["placement"]["node"], "w");
+    assert_same(&volume_content(old, "copy-root"), &content, "on the worker");
+    fs::write(&key, old.run(&["backup", "key", "export"])).unwrap();
+    assert_eq!(old.json(&["backup", "key", "list"])[0]["spec"]["key"]["set"], true);
+    drop((worker, voters));
+
+    let new = Daemon::start();
+    create_repository(&new, &vault);
+    assert!(new.fails_with(4, &["backup", "scan"]).contains("no backup key"));
+    new.run(&["backup", "key", "import", key.to_str().unwrap(), "--repository", "vault"]);
+    assert!(new.run(&["backup", "scan"]).contains("found: 1, new to the project: 0"));
+    new.run(&["backup", "restore", "one"]);
+    assert_same(&volume_content(&new, "web-root"), &content, "on the new cluster");
+}
+
+#[test]
+fn damage_names_its_backups_and_never_reaches_the_original_disk() {
+    let (daemon, outside) = (Daemon::start(), tempfile::tempdir().unwrap());
+    let vault = outside.path().join("vault");
+    create_repository(&daemon, &vault);
+    let content = create_vm(&daemon, outside.path(), &[]);
+    back_up(&daemon, "one");
+    back_up(&daemon, "two");
+    daemon.run(&["backup", "verify"]);
+    let pack = packs(&vault).remove(0);
+    let mut bytes = fs::read(&pack).unwrap();
+    bytes[1000] ^= 1;
+    fs::write(&pack, bytes).unwrap();
+
+    let message = daemon.fails_with(4, &["backup", "restore", "one", "--in-place", "--yes"]);
+    assert!(message.contains("damaged") && message.contains("unchanged"), "{message}");
+    assert_same(&volume_content(&daemon, "web-root"), &content, "the original");
+    let message = daemon.fails_with(4, &["backup", "verify", "two"]);
+    assert!(message.contains("\"one\"") && message.contains("\"two\""), "{message}");
+    assert_eq!(daemon.json(&["backup", "show", "one"])["status"]["state"], "damaged");
+    back_up(&daemon, "three");
+    daemon.run(&["backup", "verify", "three"]);
+
+    let unmounted = outside.path().join("unmounted");
+    fs::rename(&vault, &unmounted).unwrap();
+    let failed = daemon.cli(&["backup", "create", "web", "--name", "four"]);
+    assert!(String::from_utf8_lossy(&failed.stderr).contains("not a backup repository"));
+    fs::rename(&unmounted, &vault).unwrap();
+
+    daemon.fails_with(4, &["repository", "delete", "vault", "--yes"]);
+    daemon.run(&["backup", "delete", "one", "two", "three", "four", "--yes"]);
+    daemon.run(&["backup", "prune", "--grace", "0s"]);
+    assert_eq!(packs(&vault), Vec::<PathBuf>::new());
+    daemon.run(&["repository", "delete", "vault", "--yes"]);
+}
