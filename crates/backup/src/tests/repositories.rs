@@ -99,6 +99,7 @@ fn an_incomplete_s3_location_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO on PATH; `make nightly AREA=backup` installs it"]
 async fn minio_holds_a_repository() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(directory.path().join("data/backups")).unwrap();
@@ -110,10 +111,7 @@ async fn minio_holds_a_repository() {
         .current_dir(directory.path())
         .stdout(Stdio::null())
         .spawn();
-    let Ok(server) = spawned.map(Server) else {
-        eprintln!("SKIPPED: minio is not on PATH");
-        return;
-    };
+    let server = Server(spawned.expect("minio is on PATH"));
     let valid = s3_location(&format!("http://{address}"));
     let location = Location::S3(valid.clone());
     for _ in 0..600 {
