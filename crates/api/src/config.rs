@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use novacron_model::monitoring::query::{MetricsQuery, NoMetrics};
 use novacron_model::{Bytes, Error, Result};
 
 use crate::cluster::{Cluster, Standalone};
@@ -53,6 +54,8 @@ pub struct ApiConfig {
     pub rates: RateLimits,
     /// Maximum number of VMs in `/metrics`.
     pub metrics_vms: usize,
+    /// Answers metrics queries.
+    pub metrics: Arc<dyn MetricsQuery>,
     /// The files of the web console; none by default.
     pub console: ConsoleFiles,
     /// Set by the caller once the store is ready; until then API requests return 503.
@@ -98,6 +101,7 @@ impl ApiConfig {
             history: None,
             rates: RateLimits::default(),
             metrics_vms: 1000,
+            metrics: Arc::new(NoMetrics),
             console: &[],
             readiness: Readiness::default(),
         }

@@ -28,7 +28,7 @@ static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
 pub fn install() {
     RECORDER.get_or_init(|| {
         let builder = PrometheusBuilder::new()
-            .set_buckets_for_metric(Matcher::Full(LATENCY.to_owned()), &BUCKETS)
+            .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &BUCKETS)
             .ok()?;
         let recorder = builder.build_recorder();
         let handle = recorder.handle();
@@ -51,6 +51,11 @@ pub async fn upkeep() {
             handle.run_upkeep();
         }
     }
+}
+
+/// The series of the process-wide recorder, in Prometheus's text format.
+pub fn render_recorded() -> String {
+    RECORDER.get().and_then(Option::as_ref).map(PrometheusHandle::render).unwrap_or_default()
 }
 
 /// `GET /metrics`.

@@ -104,6 +104,8 @@ fn sessions() -> Router<Arc<Api>> {
 
 fn resource_metrics() -> Router<Arc<Api>> {
     Router::new()
+        .merge(crate::prometheus::routes())
+        .route("/v1/metrics/query", get(metrics::query))
         .route("/v1/node-metrics", get(metrics::nodes))
         .route("/v1/nodes/{name}/metrics", get(metrics::node))
         .route("/v1/projects/{project}/vm-metrics", get(metrics::vms))

@@ -141,6 +141,9 @@ pub enum Command {
     /// List, wait for and cancel long-running tasks
     #[command(subcommand)]
     Task(task::TaskCommand),
+    /// Query the metrics history of the cluster
+    #[command(subcommand)]
+    Metrics(monitoring::query::MetricsCommand),
     /// List or follow recent events
     Events(monitoring::event::EventsArgs),
     /// Search, verify and export the audit log
@@ -242,6 +245,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Role(command) => identity::role::run(&session, command).await,
         Command::Grant(command) => identity::grant::run(&session, command).await,
         Command::Task(command) => task::run(&session, command).await,
+        Command::Metrics(command) => monitoring::query::run(&session, globals, command).await,
         Command::Events(args) => monitoring::event::run(&session, &args).await,
         Command::Audit(command) => monitoring::audit::run(&session, command).await,
         Command::History(command) => monitoring::history::run(&session, command).await,

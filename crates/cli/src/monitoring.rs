@@ -4,3 +4,4 @@ pub mod audit;
 pub mod event;
 pub mod history;
 pub mod metrics;
+pub mod query;

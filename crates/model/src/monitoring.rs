@@ -2,6 +2,8 @@
 
 pub mod audit;
 pub mod chain;
+pub mod collect;
 pub mod event;
 pub mod history;
 pub mod metrics;
+pub mod query;

@@ -20,7 +20,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Backup", "backup repository"),
     ("Network", "network"),
     ("Cluster and scheduling", "cluster node group profile explain what-if state"),
-    ("Monitoring", "top logs task events audit history"),
+    ("Monitoring", "top metrics logs task events audit history"),
     ("Tenant", "project organization quota usage"),
     ("Authentication and RBAC", "user role grant token provider account"),
     ("Client", "apply login logout whoami context web completion version"),
@@ -44,6 +44,13 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("file push", &["./nginx.conf web:/etc/nginx/nginx.conf", "-r ./site web:/srv"]),
     ("volume create", &["data --size 20GiB", "root --image debian --pool fast"]),
     ("image import", &["debian/12", "./disk.qcow2 --name legacy"]),
+    (
+        "metrics query",
+        &[
+            "'novacron_node_load1'",
+            "'rate(novacron_vm_cpu_seconds_total[5m])' --start 1h --step 5m",
+        ],
+    ),
     ("snapshot create", &["web before-upgrade"]),
     (
         "repository create",

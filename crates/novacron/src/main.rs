@@ -15,6 +15,7 @@ mod help;
 mod history;
 mod log_ring;
 mod logging;
+mod metrics;
 mod nodes;
 mod notify;
 mod server;

@@ -35,6 +35,7 @@ use tracing::info;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::log_ring::LogRing;
+use crate::metrics::NodeMetrics;
 use crate::services::{self, Stage};
 use crate::state::BackupSource;
 use crate::{allocator, history, logging, nodes, notify, state};
@@ -79,6 +80,7 @@ pub struct Node {
     pub data: DataDir,
     pub role: Role,
     pub status: Arc<NodeStatus>,
+    pub metrics: Arc<NodeMetrics>,
     /// Cancelled when shutdown begins. Cancelling it shuts the daemon down.
     pub shutdown: CancellationToken,
     /// Empty before [`Stage::AgentsStarted`], and on a witness.
@@ -140,7 +142,9 @@ impl Node {
         let status = NodeStatus::new(data.path());
         state::restore::finish(data.path())?;
         let role = Role::open(args, &config, &data).await?;
+        let metrics = NodeMetrics::open(&role);
         Ok(Self {
+            metrics,
             config,
             data,
             role,

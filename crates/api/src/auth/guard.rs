@@ -8,6 +8,8 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use novacron_control::identity::token;
 use novacron_model::identity::token::TokenPurpose;
 use novacron_model::{Code, Error, Token};
@@ -17,7 +19,7 @@ use super::{Caller, ClientInfo, Peer, address_of, origin, session_tokens, tokens
 use crate::problem::{ApiError, ApiResult};
 use crate::relay::RelayedCaller;
 use crate::state::Api;
-use crate::{audit, entropy, forward, keys, rate_limit};
+use crate::{audit, entropy, forward, keys, prometheus, rate_limit};
 
 pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN);
@@ -93,23 +95,31 @@ pub fn is_api_path(path: &str) -> bool {
     let within = |root: &str| {
         path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    ["/v1", "/graphql", "/metrics"].iter().any(|root| within(root))
+    ["/v1", "/graphql", "/metrics", prometheus::ROOT].iter().any(|root| within(root))
 }
 
 fn credential(api: &Api, request: &Request) -> ApiResult<Caller> {
     let headers = request.headers();
     let caller = if let Some(value) = headers.get(header::AUTHORIZATION) {
-        let secret = value.to_str().ok().and_then(|text| {
-            let (scheme, secret) = text.split_once(' ')?;
-            scheme.eq_ignore_ascii_case("bearer").then_some(secret.trim())
-        });
-        by_secret(api, secret.unwrap_or_default())
+        let secret = value.to_str().ok().and_then(|text| secret_of(text, request.uri().path()));
+        by_secret(api, &secret.unwrap_or_default())
     } else if let Some(access) = cookie(headers, crate::SESSION_COOKIE) {
         by_session(api, access)
     } else {
         api.tickets.redeem(request.uri(), entropy::now())
     };
     caller.ok_or_else(ApiError::unauthenticated)
+}
+
+/// The token in an `Authorization` header. The Prometheus API also takes it as the password of
+/// basic authentication, the only scheme that some of its clients can send.
+fn secret_of(header: &str, path: &str) -> Option<String> {
+    let (scheme, value) = header.split_once(' ')?;
+    if scheme.eq_ignore_ascii_case("basic") && path.starts_with(prometheus::ROOT) {
+        let pair = String::from_utf8(STANDARD.decode(value.trim()).ok()?).ok()?;
+        return pair.split_once(':').map(|(_, password)| password.to_owned());
+    }
+    scheme.eq_ignore_ascii_case("bearer").then(|| value.trim().to_owned())
 }
 
 /// Authenticates a bearer token: an API token or a session's access token.

@@ -8,13 +8,15 @@ use serde::Serialize;
 
 use super::inputs::{argument, project_argument, project_of, required_argument, text, texts};
 use super::{api, caller, failed};
+use crate::metrics_query::{self, QueryParams};
 use crate::problem::ApiResult;
 use crate::resource::Target;
 use crate::resource_metrics;
 use crate::route_table;
 
-pub(super) fn fields() -> [Field; 8] {
+pub(super) fn fields() -> [Field; 9] {
     [
+        query(),
         vm("vmMetrics"),
         node("nodeMetrics"),
         vms("vmsMetrics"),
@@ -24,6 +26,30 @@ pub(super) fn fields() -> [Field; 8] {
         vms("vmsFigures").deprecation(Some("Use `vmsMetrics`.")),
         nodes("nodesFigures").deprecation(Some("Use `nodesMetrics`.")),
     ]
+}
+
+fn query() -> Field {
+    let field = Field::new("metricsQuery", TypeRef::named_nn("MetricQueryResult"), |ctx| {
+        FieldFuture::new(async move {
+            let caller = caller(&ctx)?;
+            let (query, project) = (text(&ctx, "query")?, text(&ctx, "project")?);
+            let (time, step) = (text(&ctx, "time")?, text(&ctx, "step")?);
+            let (start, end) = (text(&ctx, "start")?, text(&ctx, "end")?);
+            let params = QueryParams {
+                query: query.as_deref(),
+                project: project.as_deref(),
+                time: time.as_deref(),
+                start: start.as_deref(),
+                end: end.as_deref(),
+                step: step.as_deref(),
+                timeout: None,
+            };
+            value(metrics_query::run(api(&ctx)?, caller, &params).await)
+        })
+    });
+    let field = field.argument(required_argument("query", TypeRef::STRING));
+    let optional = ["project", "time", "start", "end", "step"];
+    optional.into_iter().fold(field, |field, name| field.argument(argument(name, TypeRef::STRING)))
 }
 
 fn vm(field_name: &str) -> Field {

@@ -1,9 +1,12 @@
 //! VM and node usage in Prometheus's text format. Rendered on each scrape from the VMs running
 //! then, so no stale series accumulate. The settings limit the number of VMs.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use novacron_model::monitoring::collect::{Scrape, float};
 use novacron_model::monitoring::metrics::Reading;
+use novacron_model::monitoring::query::format_value;
 use novacron_model::{Bytes, Node, Object, Vm};
 use novacron_store::object;
 
@@ -76,7 +79,38 @@ pub async fn render(api: &Api) -> String {
     head(&mut text, name, "gauge", "Running VMs omitted by the metrics_vms limit.");
     // Writing to a string cannot fail.
     let _ = writeln!(text, "{name} {left_out}");
+    let included = (left_out > 0).then(|| vms.iter().map(|row| row.labels.as_str()).collect());
+    write_scrape(&mut text, &api.config.metrics.last_scrape(), included.as_ref());
     text
+}
+
+/// Writes the other series that this node collects. With `vms`, those of other VMs are omitted.
+fn write_scrape(text: &mut String, scrape: &Scrape, vms: Option<&BTreeSet<&str>>) {
+    for (name, family) in &scrape.families {
+        let suffix = name.strip_prefix("novacron_vm_").or(name.strip_prefix("novacron_node_"));
+        if METRICS.iter().any(|metric| Some(metric.name) == suffix) {
+            continue;
+        }
+        head(text, name, family.metric_type.name(), family.help);
+        for series in &family.values {
+            if let (Some(vms), Some(project), Some(vm)) =
+                (vms, series.label("project"), series.label("vm"))
+                && !vms.contains(vm_labels(project, vm).as_str())
+            {
+                continue;
+            }
+            let pairs = series.labels.iter().map(|(label, value)| {
+                let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+                format!("{label}=\"{value}\"")
+            });
+            let labels = pairs.collect::<Vec<_>>().join(",");
+            let _ = writeln!(text, "{name}{{{labels}}} {}", format_value(series.value));
+        }
+    }
+}
+
+fn vm_labels(project: &str, vm: &str) -> String {
+    format!("project=\"{project}\",vm=\"{vm}\"")
 }
 
 async fn nodes(api: &Api) -> Vec<Row> {
@@ -98,7 +132,7 @@ async fn vms(api: &Api) -> Vec<Row> {
     let row = |(vm, reading): (&Object<Vm>, Reading)| {
         let (cpus, memory_max) = size_of_vm(vm);
         let project = vm.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();
-        let labels = format!("project=\"{project}\",vm=\"{}\"", vm.meta.name);
+        let labels = vm_labels(&project, &vm.meta.name);
         Row { labels, cpus, memory_max, reading }
     };
     vms.iter().zip(readings).filter(|(_, reading)| reading.now.is_some()).map(row).collect()
@@ -119,9 +153,4 @@ fn write_all(text: &mut String, prefix: &str, rows: &[Row]) {
 
 fn head(text: &mut String, name: &str, kind: &str, help: &str) {
     let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
-}
-
-#[expect(clippy::cast_precision_loss, reason = "samples are floats in this format")]
-fn float(count: u64) -> f64 {
-    count as f64
 }

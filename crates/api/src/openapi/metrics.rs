@@ -21,11 +21,33 @@ const OPERATIONS: [(Builder, &str, &str, &str); 4] = [
 ];
 
 pub(super) fn add(paths: &mut Map<String, Value>) {
+    query().at(paths, "get", "/v1/metrics/query");
     for (build, subject, path, deprecated_path) in OPERATIONS {
         build("metrics", &format!("get_{subject}_metrics")).at(paths, "get", path);
         let alias = build("figures", &format!("get_{subject}_figures"));
         alias.deprecated(path).at(paths, "get", deprecated_path);
     }
+}
+
+fn query() -> Operation {
+    let text = json!({ "type": "string" });
+    Operation::new("metrics", "get_metrics_query", "Evaluates a PromQL query.")
+        .describe(
+            "The result holds only series that the caller may read. A time is Unix seconds, RFC \
+             3339, or a duration before now. The Prometheus HTTP API is served at `/api/v1`.",
+        )
+        .parameter(json!({
+            "name": "query", "in": "query", "required": true, "schema": text,
+            "description": "The PromQL expression.",
+        }))
+        .query("project", &text, "Only the series of this project.")
+        .query("time", &text, "The time of an instant query; now by default.")
+        .query("start", &text, "The start of a range query.")
+        .query("end", &text, "The end of a range query; now by default.")
+        .query("step", &text, "The interval between points: seconds, or a duration such as `5m`.")
+        .query("timeout", &text, "Shortens the server's time limit.")
+        .json_response(200, "The result.", "MetricQueryResult")
+        .problems(&[404, 406, 422, 504])
 }
 
 fn vm(tag: &str, id: &str) -> Operation {

@@ -102,6 +102,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<Catalogue>(&mut found);
     collect::<MetricSeries>(&mut found);
     collect::<MetricSummaryList>(&mut found);
+    collect::<novacron_model::monitoring::query::QueryResult>(&mut found);
     collect::<DeletePreview>(&mut found);
     collect::<ExecRequest>(&mut found);
     collect::<ExecResult>(&mut found);

@@ -5,6 +5,7 @@ use axum::response::{IntoResponse, Response};
 
 use super::context::RequestContext;
 use super::params::Params;
+use crate::metrics_query::{self, QueryParams};
 use crate::problem::ApiResult;
 use crate::resource_metrics::{self, parse_since};
 
@@ -29,6 +30,20 @@ pub async fn vms(call: RequestContext) -> ApiResult<Response> {
 pub async fn nodes(call: RequestContext) -> ApiResult<Response> {
     json(&call, &[])?;
     Ok(Json(resource_metrics::of_nodes(&call.api).await?).into_response())
+}
+
+pub async fn query(call: RequestContext) -> ApiResult<Response> {
+    let given = json(&call, &["query", "project", "time", "start", "end", "step", "timeout"])?;
+    let params = QueryParams {
+        query: given.text("query"),
+        project: given.text("project"),
+        time: given.text("time"),
+        start: given.text("start"),
+        end: given.text("end"),
+        step: given.text("step"),
+        timeout: given.text("timeout"),
+    };
+    Ok(Json(metrics_query::run(&call.api, &call.caller, &params).await?).into_response())
 }
 
 fn since(call: &RequestContext) -> ApiResult<Option<novacron_model::Time>> {
