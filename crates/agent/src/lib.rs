@@ -61,6 +61,7 @@ impl Agent {
         node.spawn(monitoring::metrics::run(node.clone()));
         node.spawn(network::run(node.clone()));
         node.spawn(compute::affinity::run(node.clone()));
+        network::balancer::start(&node);
         AgentHandle { node }
     }
 }

@@ -1,6 +1,8 @@
 //! Reports which networks are usable on this node. It checks when a network or bridge is added or
 //! removed, and periodically. A bridge change also wakes the guests' actors.
 
+pub(crate) mod balancer;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -94,6 +94,9 @@ pub enum Command {
     /// Manage VM networks
     #[command(subcommand)]
     Network(verbs::RenamableCommand<novacron_model::Network>),
+    /// Manage load balancers
+    #[command(subcommand, alias = "load-balancer")]
+    Lb(Box<network::balancer::BalancerCommand>),
     /// Manage affinity and anti-affinity placement groups
     #[command(subcommand)]
     Group(verbs::RenamableCommand<novacron_model::Group>),
@@ -229,6 +232,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Volume(command) => storage::volume::run(&session, command).await,
         Command::Image(command) => storage::image::run(&session, command).await,
         Command::Network(command) => command.run(&session).await,
+        Command::Lb(command) => Box::pin(command.run(&session)).await,
         Command::Group(command) => command.run(&session).await,
         Command::Profile(command) => command.run(&session).await,
         Command::Snapshot(command) => storage::snapshot::run(&session, command).await,

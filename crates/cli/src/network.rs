@@ -1,5 +1,7 @@
 //! `novacron network …`
 
+pub(crate) mod balancer;
+
 use clap::Args;
 use novacron_model::network::NetworkKind;
 use novacron_model::{Network, Object};

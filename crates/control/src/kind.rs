@@ -33,6 +33,7 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::Network => V::visit::<model::Network>(),
         KindId::Snapshot => V::visit::<model::Snapshot>(),
         KindId::Group => V::visit::<model::Group>(),
+        KindId::LoadBalancer => V::visit::<model::LoadBalancer>(),
         KindId::Task => V::visit::<model::Task>(),
         KindId::Node => V::visit::<model::Node>(),
         KindId::Member => V::visit::<model::Member>(),

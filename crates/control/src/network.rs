@@ -1,5 +1,7 @@
 //! Admission of networks. A network can be deleted once no VM has a NIC on it.
 
+pub(crate) mod balancer;
+
 use novacron_model::request::Draft;
 use novacron_model::{Error, Network, Object, Result, network};
 use novacron_store::{Precondition, Txn};

@@ -54,6 +54,7 @@ pub use monitoring::audit::AuditEntry;
 pub use monitoring::event::{Event, Level};
 pub use name::Name;
 pub use network::Network;
+pub use network::balancer::LoadBalancer;
 pub use secret::{DataKey, Secret};
 pub use storage::image::Image;
 pub use storage::pool::Pool;

@@ -1,5 +1,7 @@
 //! Networks that NICs plug into.
 
+pub mod balancer;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -18,7 +18,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Guest access", "console screen exec ssh file"),
     ("Storage", "volume image snapshot pool"),
     ("Backup", "backup repository"),
-    ("Network", "network"),
+    ("Network", "network lb"),
     ("Cluster and scheduling", "cluster node group profile explain what-if state"),
     ("Monitoring", "top metrics logs task events audit history"),
     ("Tenant", "project organization quota usage"),
@@ -42,6 +42,13 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("exec", &["web -- uname -a", "web --timeout 5m -- apt-get update"]),
     ("ssh", &["web", "root@web -- uptime"]),
     ("file push", &["./nginx.conf web:/etc/nginx/nginx.conf", "-r ./site web:/srv"]),
+    (
+        "lb create",
+        &[
+            "shop --listen http:8080 --target-label tier=web --target-port 80 --health http:/up",
+            "db --listen tcp:5432 --target-label tier=db --algorithm least-connections",
+        ],
+    ),
     ("volume create", &["data --size 20GiB", "root --image debian --pool fast"]),
     ("image import", &["debian/12", "./disk.qcow2 --name legacy"]),
     (

@@ -19,6 +19,8 @@ pub const MOVABLE_VOLUMES: u32 = 4;
 pub const RENAME: u32 = 4;
 /// Added performance profiles.
 pub const PROFILES: u32 = 4;
+/// Added load balancers.
+pub const LOAD_BALANCERS: u32 = 4;
 /// Added VMs with CPU, memory and NIC hot-plug.
 pub const HOTPLUG: u32 = 4;
 /// Added the replicated copy of UEFI variables and TPM state.

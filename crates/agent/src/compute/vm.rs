@@ -8,6 +8,7 @@ pub(crate) mod bridges;
 mod claim;
 mod cpu;
 pub mod decide;
+mod drain;
 mod effect;
 mod events;
 pub(crate) mod firmware;

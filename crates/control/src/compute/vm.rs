@@ -35,7 +35,7 @@ mod hardware;
 mod image_defaults;
 mod max_size;
 mod migrate;
-mod ports;
+pub(crate) mod ports;
 mod power;
 mod schedule;
 mod storage_migration;

@@ -80,6 +80,7 @@ fn plan_node(state: &Snapshot, key: &str, now: Time, node_cache: &mut NodeCache)
 
 fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = maintenance::affected_keys(state);
+    related.extend(crate::network::balancer::all(state));
     // Also for a removed node: its objects no longer need to wait for its cleanup.
     let name = key.rsplit('/').next().unwrap_or_default();
     related.extend(state.indexed(index::NODE, name, ""));

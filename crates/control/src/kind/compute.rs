@@ -38,6 +38,7 @@ impl Controlled for Vm {
                 ("runtime", Write::Assigned),
                 (novacron_model::compute::vm::firmware_state::SECTION, Write::Assigned),
                 (key::CLEANED, Write::Assigned),
+                (network::balancer::target::FORWARDS, Write::Assigned),
                 (DEPARTURE, Write::MigrationSource),
                 (ARRIVAL, Write::MigrationTarget),
                 (LEFT, Write::DeletePerNode),
@@ -59,6 +60,7 @@ impl Controlled for Group {
 
 fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = maintenance::affected_keys(state);
+    related.extend(crate::network::balancer::in_project_of(state, key));
     if state.get(key).is_some() {
         related.extend(waiting_peers(state, key));
     } else {

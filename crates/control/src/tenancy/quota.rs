@@ -403,6 +403,10 @@ fn check_spec(state: &Snapshot, spec: &QuotaSpec) -> Result<()> {
     {
         version::require(state, SSO_AND_KEY_ROTATION, "a quota of users or grants")?;
     }
+    if spec.hard.keys().chain(spec.soft.keys()).any(|it| *it == QuotaResource::LoadBalancers) {
+        let required = novacron_store::version::LOAD_BALANCERS;
+        version::require(state, required, "a quota of load balancers")?;
+    }
     if spec.requests == Some(0) {
         return Err(Error::invalid(
             "spec.requests",

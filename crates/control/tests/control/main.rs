@@ -16,6 +16,7 @@ mod groups;
 mod hardware;
 mod health;
 mod hotplug;
+mod load_balancers;
 mod maintenance;
 mod members;
 mod metering;

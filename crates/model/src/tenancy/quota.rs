@@ -132,6 +132,7 @@ pub enum QuotaResource {
     Images,
     Networks,
     Groups,
+    LoadBalancers,
     Projects,
     /// API tokens; browser sessions do not count.
     Tokens,
@@ -140,7 +141,7 @@ pub enum QuotaResource {
 }
 
 impl QuotaResource {
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Vms,
         Self::Cpus,
         Self::Memory,
@@ -150,6 +151,7 @@ impl QuotaResource {
         Self::Images,
         Self::Networks,
         Self::Groups,
+        Self::LoadBalancers,
         Self::Projects,
         Self::Tokens,
         Self::Users,
@@ -168,6 +170,7 @@ impl QuotaResource {
             Self::Images => "images",
             Self::Networks => "networks",
             Self::Groups => "groups",
+            Self::LoadBalancers => "load_balancers",
             Self::Projects => "projects",
             Self::Tokens => "tokens",
             Self::Users => "users",
@@ -187,6 +190,7 @@ impl QuotaResource {
             }
             Self::Vms => "VMs",
             Self::Cpus => "CPUs",
+            Self::LoadBalancers => "load balancers",
             _ => self.as_str(),
         };
         format!("{amount} {}", if amount == 1 { many.trim_end_matches('s') } else { many })

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::decide::decide;
+use super::drain::DrainTimer;
 use super::effect::{self, EffectContext};
 use super::events;
 use super::firmware::Firmware;
@@ -51,6 +52,7 @@ struct Actor {
     /// The handle of the most recently started process, until it is reported.
     started_handle: Option<Handle>,
     probe: GuestAgentProbe,
+    drain: DrainTimer,
     started_at: Instant,
     /// When the firmware state of a live guest is next compared with its copy.
     firmware_due: Instant,
@@ -91,6 +93,7 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
         local_state: ActorState::default(),
         started_handle: None,
         probe: GuestAgentProbe::default(),
+        drain: DrainTimer::default(),
         started_at: Instant::now(),
         firmware_due: Instant::now(),
         backoff: BACKOFF_MIN,
@@ -125,9 +128,7 @@ impl Actor {
         let state = node.store.snapshot();
         let key = self.slot.object_key().clone();
         let vm = object::by_key::<Vm>(&state, key.as_str())?;
-        let left =
-            |vm: &Object<Vm>| vm.status.left.iter().any(|left| left.node == node.config.node);
-        let Some(vm) = vm.filter(|vm| left(vm) || !report::is_cleaned(&state, &key)) else {
+        let Some(vm) = vm.filter(|vm| has_work(&node, &state, &key, vm)) else {
             self.clear_progress();
             self.uid.inspect(|uid| forget_log_unless_renamed(&node, &state, *uid));
             return Ok(Next::Leave);
@@ -143,6 +144,9 @@ impl Actor {
         let mut view =
             Self::view(&node, self.started_at.elapsed(), &vm, &observations, &before, &local_state);
         view.hold = hold.as_ref();
+        if let Some(time) = self.drain.remaining(&state, &key, &view) {
+            return Ok(Next::Wait(Some(time)));
+        }
         let Decision { runtime, then } = decide(&view);
         // Only the node that owns the VM reports its status.
         let skip_report =
@@ -506,6 +510,12 @@ impl Actor {
             }
         }
     }
+}
+
+/// Whether the VM still exists on its node, or this node has to clean up after its migration.
+fn has_work(node: &Node, state: &Snapshot, key: &novacron_store::Key, vm: &Object<Vm>) -> bool {
+    vm.status.left.iter().any(|left| left.node == node.config.node)
+        || !report::is_cleaned(state, key)
 }
 
 /// Drops the log of a VM that is gone from its actor's key, unless it is here under another name.

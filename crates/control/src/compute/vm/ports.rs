@@ -53,7 +53,7 @@ pub(super) fn resolve_ports(
     Ok(rows)
 }
 
-fn claim_port(
+pub(crate) fn claim_port(
     state: &Snapshot,
     txn: &mut Txn,
     project: &ProjectRef,
@@ -93,7 +93,7 @@ fn claim_port(
 }
 
 /// The index rows that mark this port as taken.
-fn port_rows(port: &PortForward) -> [Row; 2] {
+pub(crate) fn port_rows(port: &PortForward) -> [Row; 2] {
     let address =
         if port.address.is_unspecified() { "*".to_owned() } else { port.address.to_string() };
     [port_row(&address, port), port_row("any", port)]

@@ -1,0 +1,78 @@
+//! The node's part of load balancing: it runs the proxies that are placed here, and forwards the
+//! ports of local targets on `user` networks.
+
+mod forwards;
+mod simulated;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_model::network::balancer::target::{MEMBERSHIPS, Membership};
+use novacron_model::network::balancer::{PLACEMENT, PROXY, ProxyReport};
+use novacron_model::{Error, Kind, Result, key};
+use novacron_store::{Key, Snapshot, Txn, Watch};
+use tokio::time::sleep;
+
+use crate::assignments::select_assigned;
+use crate::node::Node;
+use crate::report;
+
+/// Delay before a failed step is tried again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Starts the loops that need no proxy process.
+pub(crate) fn start(node: &Arc<Node>) {
+    node.spawn(forwards::run(node.clone()));
+    if node.config.host.simulated {
+        node.spawn(simulated::run(node.clone()));
+    }
+}
+
+/// The memberships of a VM in load balancers.
+pub(crate) fn memberships(state: &Snapshot, vm: &Key) -> Vec<Membership> {
+    let prefix = key::section(vm.as_str(), &format!("{MEMBERSHIPS}/"));
+    let records = state.scan(&prefix, &prefix);
+    records.filter_map(|record| serde_json::from_str(record.value.get()).ok()).collect()
+}
+
+/// The keys of this node's objects of one kind.
+fn assigned<K: Kind>(node: &Node, state: &Snapshot) -> Vec<Key> {
+    let prefix = key::prefix::<K>(None);
+    let mut keys = state.indexed(key::NODE_INDEX, node.name(), "");
+    keys.retain(|key| key.as_str().starts_with(&prefix));
+    keys
+}
+
+/// Wakes a loop when an object on this node changes.
+struct Changes(Watch);
+
+impl Changes {
+    fn new(node: &Node) -> Self {
+        Self(node.store.watch(select_assigned(node), node.store.snapshot().revision()))
+    }
+
+    /// Waits for a change, or for `timeout`. Returns `false` if the agent or the store shuts down.
+    async fn wait(&mut self, node: &Node, timeout: Duration) -> bool {
+        tokio::select! {
+            biased;
+            () = node.shutdown.cancelled() => return false,
+            changes = self.0.next() => match changes {
+                None => return false,
+                Some(Err(_)) => *self = Self::new(node),
+                Some(Ok(_)) => {}
+            },
+            () = sleep(timeout) => {}
+        }
+        true
+    }
+}
+
+/// A transaction that writes a proxy's report, unless the load balancer has moved.
+fn report_txn(state: &Snapshot, key: &Key, proxy: &ProxyReport) -> Result<Txn> {
+    let placement = report::unchanged(state, &key::section(key.as_str(), PLACEMENT));
+    Ok(report::section(state, key, PROXY, proxy)?.require(placement))
+}
+
+async fn commit(node: &Node, txn: Txn) -> Result<()> {
+    node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))
+}

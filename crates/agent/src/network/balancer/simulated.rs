@@ -1,0 +1,57 @@
+//! Load balancers on a simulated node. No traffic flows, so every reachable target is healthy and
+//! drains at once.
+
+use std::sync::Arc;
+
+use novacron_model::network::balancer::target::{Target, TargetMode, TargetReport};
+use novacron_model::network::balancer::{ProxyReport, TargetState};
+use novacron_model::{LoadBalancer, Result};
+use novacron_store::{Key, Snapshot, object};
+
+use super::{Changes, RETRY_DELAY, assigned, commit, report_txn};
+use crate::node::Node;
+
+pub(super) async fn run(node: Arc<Node>) {
+    let mut changes = Changes::new(&node);
+    loop {
+        let (state, mut delay) = (node.store.snapshot(), node.config.timing.relist);
+        for key in assigned::<LoadBalancer>(&node, &state) {
+            if let Err(error) = reconcile(&node, &state, &key).await {
+                tracing::debug!(%key, %error, "load balancer not reported");
+                delay = RETRY_DELAY;
+            }
+        }
+        if !changes.wait(&node, delay).await {
+            return;
+        }
+    }
+}
+
+async fn reconcile(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
+    let Some(balancer) = object::by_key::<LoadBalancer>(state, key.as_str())? else {
+        return Ok(());
+    };
+    let selection = balancer.status.selection.unwrap_or_default();
+    let target_report = |target: &Target| TargetReport {
+        id: target.id.clone(),
+        health: target.endpoint.as_ref().map_or(TargetState::Pending, |_| TargetState::Healthy),
+        address: None,
+        reason: None,
+        drained: target.mode != TargetMode::Active,
+    };
+    let report = ProxyReport {
+        node: node.config.node.clone(),
+        observed_generation: balancer.meta.generation,
+        error: None,
+        selection_version: selection.version,
+        pid: None,
+        targets: selection.targets.iter().map(target_report).collect(),
+        certificate_expiry: None,
+        acme_error: None,
+        firewall_error: None,
+    };
+    if balancer.status.proxy.as_ref() == Some(&report) {
+        return Ok(());
+    }
+    commit(node, report_txn(state, key, &report)?).await
+}

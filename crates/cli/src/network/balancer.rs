@@ -1,0 +1,168 @@
+//! `novacron lb …`: load balancers.
+
+mod columns;
+mod flags;
+mod rules;
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use http::header::IF_MATCH;
+use novacron_model::{LoadBalancer, Object};
+use serde_json::{Value, json};
+
+use crate::args::{LabelArgs, WaitArgs, draft, put};
+use crate::client::ApiRequest;
+use crate::decode::decode;
+use crate::failure::{Failure, Result, TIMEOUT, reported};
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list};
+use flags::SpecFlags;
+
+const NOUN: ResourceKind<LoadBalancer> = ResourceKind::new(columns::COLUMNS);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a command waits for the node to apply a change, unless `--timeout` is given.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum BalancerCommand {
+    /// Create a load balancer for the VMs that have a label
+    #[command(
+        mut_arg("listen", |arg| arg.required(true)),
+        mut_arg("target_label", |arg| arg.required(true))
+    )]
+    Create {
+        /// Name of the load balancer
+        #[arg(value_name = "LB")]
+        name: String,
+        #[command(flatten)]
+        flags: SpecFlags,
+        #[command(flatten)]
+        labels: LabelArgs,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// List load balancers
+    List(ListArgs),
+    /// Show one load balancer, with the state of its targets
+    Show {
+        /// Name of the load balancer
+        #[arg(value_name = "LB")]
+        name: String,
+    },
+    /// Change listeners, certificates, limits or a backend without dropping connections
+    Set {
+        /// Name of the load balancer
+        #[arg(value_name = "LB")]
+        name: String,
+        #[command(flatten)]
+        flags: SpecFlags,
+        #[command(flatten)]
+        labels: LabelArgs,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Edit a load balancer in your text editor
+    Edit {
+        /// Name of the load balancer
+        #[arg(value_name = "LB")]
+        name: String,
+    },
+    /// Delete load balancers; their VMs keep running
+    Delete(DeleteArgs),
+    /// Add or remove a rule that routes or redirects requests by host, path and header
+    Route(rules::RouteArgs),
+    /// Drop all traffic from an address or prefix
+    Deny(rules::DenyArgs),
+    /// Exempt an address or prefix from per-source limits, and lift its bans
+    Allow(rules::AllowArgs),
+}
+
+impl BalancerCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<()> {
+        match self {
+            Self::Create { name, flags, labels, wait } => {
+                let mut spec = json!({"backends": []});
+                flags.apply(&mut spec)?;
+                let created = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
+                report_when_applied(session, &name, created.value, &wait, "created").await
+            }
+            Self::List(args) => list::list(session, &NOUN, &args).await,
+            Self::Show { name } => session.show(&NOUN, &name).await,
+            Self::Set { name, flags, labels, wait } => {
+                change(session, &name, &labels, &wait, |spec| flags.apply(spec)).await
+            }
+            Self::Edit { name } => edit::edit(session, &NOUN, &name).await,
+            Self::Delete(args) => delete::delete(session, &NOUN, &args).await,
+            Self::Route(args) => args.run(session).await,
+            Self::Deny(args) => args.run(session).await,
+            Self::Allow(args) => args.run(session).await,
+        }
+    }
+}
+
+/// Reads the spec, applies `modify`, and sends the fields that differ.
+async fn change(
+    session: &Session,
+    name: &str,
+    labels: &LabelArgs,
+    wait: &WaitArgs,
+    modify: impl FnOnce(&mut Value) -> Result<()>,
+) -> Result<()> {
+    let url = NOUN.path(&session.project, name);
+    let response = session.client.call(ApiRequest::get(&url)).await?;
+    let current = response.value;
+    let mut spec = current["spec"].clone();
+    modify(&mut spec)?;
+    if let Some(fields) = spec.as_object_mut() {
+        fields.retain(|field, value| current["spec"][field] != *value);
+    }
+    if spec == json!({}) && labels.patch().is_none() {
+        return session.report(&format!("{} is unchanged", NOUN.display_name(name)), &current);
+    }
+    let mut patch = json!({"spec": spec});
+    put(&mut patch, "meta", labels.patch().map(|labels| json!({"labels": labels})));
+    // Lists are replaced as a whole, so a concurrent change must fail this one.
+    let request =
+        ApiRequest::patch(url, &patch).header(IF_MATCH, response.etag.unwrap_or_default());
+    let changed = session.client.call(request).await?.value;
+    report_when_applied(session, name, changed, wait, "changed").await
+}
+
+/// Waits until the node has applied the object's generation, and fails if it refuses it.
+async fn report_when_applied(
+    session: &Session,
+    name: &str,
+    mut object: Value,
+    wait: &WaitArgs,
+    verb: &str,
+) -> Result<()> {
+    let generation = object["meta"]["generation"].as_u64().unwrap_or_default();
+    let timeout = wait.timeout.map_or(APPLY_TIMEOUT, |timeout| Duration::from_secs(timeout.0));
+    let deadline = tokio::time::Instant::now() + timeout;
+    while !wait.no_wait && !is_applied(&decode(&object)?, generation)? {
+        if tokio::time::Instant::now() >= deadline {
+            let subject = NOUN.display_name(name);
+            let message = format!("{subject} was {verb}, but its node has not applied that yet");
+            return Err(
+                Failure::new(TIMEOUT, message).hint(format!("see `novacron lb show {name}`"))
+            );
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        object = session.read(&NOUN, name).await?;
+    }
+    session.report(&format!("{} {verb}", NOUN.display_name(name)), &object)
+}
+
+fn is_applied(balancer: &Object<LoadBalancer>, generation: u64) -> Result<bool> {
+    let status = &balancer.status;
+    if let Some(refused) = status.refused.as_ref().filter(|it| it.generation == generation) {
+        return Err(reported(refused.error.clone()).hint("the previous configuration stays in use"));
+    }
+    let report = status.current_report().filter(|it| it.observed_generation >= generation);
+    match report.map(|report| &report.error) {
+        Some(Some(error)) => Err(reported(error.clone())),
+        applied => Ok(applied.is_some()),
+    }
+}

@@ -1,0 +1,94 @@
+//! The table columns of load balancers.
+
+use novacron_model::network::balancer::{
+    Backend, CheckKind, HttpRoute, Listener, TargetState, TargetStatus,
+};
+use novacron_model::{LoadBalancer, Object};
+
+use crate::table::{Column, lines, seconds, text};
+
+type Balancer = Object<LoadBalancer>;
+
+pub(super) const COLUMNS: &[Column<Balancer>] = &[
+    Column::NAME,
+    Column::new("State", |balancer| text(&balancer.status.state)),
+    Column::detail("Reason", |balancer| text(&balancer.status.reason)),
+    Column::new("Node", |balancer| text(&balancer.status.node())),
+    Column::new("Address", |balancer| text(&balancer.status.placement.as_ref().map(|it| &it.host))),
+    Column::new("Listeners", listeners),
+    Column::new("Healthy", healthy),
+    Column::detail("Backends", |balancer| lines(balancer.spec.backends.iter().map(backend))),
+    Column::detail("Routes", |balancer| lines(balancer.spec.routes.iter().map(route))),
+    Column::detail("Targets", |balancer| lines(balancer.status.targets.iter().map(target))),
+    Column::detail("ACME domains", |balancer| {
+        balancer.spec.acme.as_ref().map(|acme| acme.domains.join(" ")).unwrap_or_default()
+    }),
+    Column::detail("Certificate expires", |balancer| {
+        seconds(balancer.status.current_report().and_then(|report| report.certificate_expiry))
+    }),
+    Column::detail("Denied", denied),
+    Column::detail("Allowed", |balancer| balancer.spec.allow.join(" ")),
+    Column::detail("Firewall", |balancer| {
+        text(&balancer.status.current_report().and_then(|report| report.firewall_error.as_ref()))
+    }),
+    Column::detail("Last refused change", |balancer| {
+        text(&balancer.status.refused.as_ref().map(|refused| &refused.error.message))
+    }),
+    Column::AGE,
+    Column::LABELS,
+    Column::OWNER,
+    Column::UID,
+];
+
+fn listeners(balancer: &Balancer) -> String {
+    let format = |listener: &Listener| {
+        format!("{}:{}", text(&listener.protocol).replace('_', "-"), listener.port)
+    };
+    balancer.spec.listeners.iter().map(format).collect::<Vec<_>>().join(" ")
+}
+
+fn healthy(balancer: &Balancer) -> String {
+    let targets = &balancer.status.targets;
+    let healthy = targets.iter().filter(|target| target.state == TargetState::Healthy);
+    format!("{} of {}", healthy.count(), targets.len())
+}
+
+fn backend(backend: &Backend) -> String {
+    let labels: Vec<_> = backend.labels.iter().map(|(key, it)| format!("{key}={it}")).collect();
+    let check = match backend.health.kind {
+        CheckKind::Http => format!("http:{}", backend.health.path),
+        kind => text(&kind),
+    };
+    format!(
+        "{}: {}, {} port {}, {}, health check {check}",
+        backend.name,
+        labels.join(" "),
+        text(&backend.protocol),
+        backend.port,
+        text(&backend.algorithm).replace('_', "-"),
+    )
+}
+
+fn route(route: &HttpRoute) -> String {
+    let (host, path) = (route.host.as_deref().unwrap_or("*"), route.path.as_deref().unwrap_or("/"));
+    let mut parts = vec![format!("{host}{path}")];
+    parts.extend(route.headers.iter().map(|(name, value)| format!("{name}={value}")));
+    parts.push(match &route.redirect {
+        Some(redirect) => format!("-> {} {}", redirect.status, redirect.location),
+        None => format!("-> {}", text(&route.backend)),
+    });
+    parts.join(" ")
+}
+
+fn target(target: &TargetStatus) -> String {
+    let detail = target.reason.as_ref().or(target.address.as_ref());
+    let detail = detail.map(|detail| format!(", {detail}")).unwrap_or_default();
+    format!("{} ({}): {}{detail}", target.vm, target.backend, text(&target.state))
+}
+
+fn denied(balancer: &Balancer) -> String {
+    lines(balancer.spec.deny.iter().map(|denied| match denied.until {
+        Some(until) => format!("{} until {}", denied.source, seconds(until)),
+        None => denied.source.clone(),
+    }))
+}

@@ -1,0 +1,228 @@
+//! The flags of `lb create` and `lb set`, and how they change a spec.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use novacron_model::Seconds;
+use serde_json::{Map, Value, json};
+
+use crate::args::{put, typed};
+use crate::failure::{Failure, Result};
+use crate::input::read_text;
+
+const PROTOCOLS: [&str; 6] = ["http", "https", "tcp", "tls", "tls-passthrough", "udp"];
+const ALGORITHMS: [&str; 6] =
+    ["round-robin", "least-connections", "random", "source-hash", "url-hash", "consistent-hash"];
+
+#[derive(Debug, Clone, Args)]
+pub struct SpecFlags {
+    /// Listener: http, https, tcp, tls, tls-passthrough or udp, a port, and optionally a backend;
+    /// may be repeated, and replaces all listeners
+    #[arg(long, value_name = "PROTOCOL:PORT[:BACKEND]", value_parser = listener)]
+    listen: Vec<Value>,
+    /// Backend that the target flags add or change [default: the first, named "default"]
+    #[arg(long, value_name = "NAME")]
+    backend: Option<String>,
+    /// Label of the target VMs; may be repeated, and a VM must have all
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    target_label: Vec<(String, String)>,
+    /// Port in the guests [default: the first listener's port]
+    #[arg(long, value_name = "PORT")]
+    target_port: Option<u16>,
+    /// Protocol of the targets; gRPC needs http2 [default: from the first listener]
+    #[arg(long, value_name = "PROTOCOL", value_parser = ["http", "http2", "tcp", "udp"])]
+    target_protocol: Option<String>,
+    /// Network over which targets are reached [default: that of their first NIC]
+    #[arg(long, value_name = "NETWORK")]
+    target_network: Option<String>,
+    #[arg(help = "Health check: http:/PATH, tcp, auto or none [default: auto]")]
+    #[arg(long, value_name = "CHECK", value_parser = health_check)]
+    health: Option<Value>,
+    /// How to choose a target; a VM's label lb-weight sets its weight [default: round-robin]
+    #[arg(long, value_parser = ALGORITHMS)]
+    algorithm: Option<String>,
+    /// Keep each client on one target with this cookie; an empty name turns it off
+    #[arg(long, value_name = "NAME")]
+    sticky_cookie: Option<String>,
+    /// Time over which a target that became healthy reaches its full weight (30s)
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    slow_start: Option<Seconds>,
+    /// Send the client's address to the targets with the PROXY protocol
+    #[arg(long, value_name = "VERSION", value_parser = ["v1", "v2", "none"])]
+    proxy_protocol: Option<String>,
+    /// Certificate chain in PEM; may be repeated, and replaces all uploaded certificates
+    #[arg(long, value_name = "FILE", requires = "key")]
+    certificate: Vec<PathBuf>,
+    /// Private key in PEM, one for each --certificate
+    #[arg(long, value_name = "FILE", requires = "certificate")]
+    key: Vec<PathBuf>,
+    /// Obtain and renew a certificate for this domain with ACME; may be repeated
+    #[arg(long, value_name = "DOMAIN")]
+    acme: Vec<String>,
+    /// Contact address of the ACME account
+    #[arg(long, value_name = "EMAIL", requires = "acme")]
+    acme_email: Option<String>,
+    /// Redirect the http listeners to the first https listener
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    redirect_https: Option<bool>,
+    /// Node that runs the proxy [default: the one with the fewest load balancers]
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Address of the node to listen on [default: all IPv4 addresses]
+    #[arg(long, value_name = "ADDRESS")]
+    address: Option<IpAddr>,
+    /// How long a target's stop, restart or migration waits for its requests [default: 30s]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    drain_timeout: Option<Seconds>,
+    /// Set a limit of spec.protection (request-rate-per-address=100); 0 disables it; may be
+    /// repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    limit: Vec<(String, String)>,
+}
+
+impl SpecFlags {
+    pub(super) fn apply(&self, spec: &mut Value) -> Result<()> {
+        if !self.listen.is_empty() {
+            let old = spec["listeners"].as_array().cloned().unwrap_or_default();
+            spec["listeners"] = self.listen.iter().map(|new| keep_options(new, &old)).collect();
+        }
+        if let Some(redirect) = self.redirect_https {
+            let listeners = spec["listeners"].as_array_mut().into_iter().flatten();
+            for listener in listeners.filter(|listener| listener["protocol"] == "http") {
+                listener["redirect_https"] = redirect.into();
+            }
+        }
+        self.apply_to_backend(spec);
+        if !self.certificate.is_empty() {
+            spec["certificates"] = self.read_certificates()?;
+        }
+        if !self.acme.is_empty() {
+            spec["acme"]["domains"] = json!(self.acme);
+            put(&mut spec["acme"], "email", self.acme_email.as_deref());
+        }
+        put(spec, "node", self.node.as_deref());
+        put(spec, "address", self.address.map(|address| address.to_string()));
+        put(spec, "drain_timeout", self.drain_timeout.map(|timeout| timeout.0));
+        for (name, value) in &self.limit {
+            let value = value.parse::<u64>().map_or_else(|_| json!(value), Value::from);
+            spec["protection"][name.replace('-', "_")] = value;
+        }
+        Ok(())
+    }
+
+    fn apply_to_backend(&self, spec: &mut Value) {
+        let listener = spec["listeners"][0].clone();
+        let Some(backends) = spec["backends"].as_array_mut() else { return };
+        let name = self.backend.as_deref();
+        let found = backends.iter().position(|it| name.is_none_or(|name| it["name"] == name));
+        let index = found.unwrap_or_else(|| {
+            let protocol = match listener["protocol"].as_str() {
+                Some("http" | "https") => "http",
+                Some("udp") => "udp",
+                _ => "tcp",
+            };
+            let (name, port) = (name.unwrap_or("default"), &listener["port"]);
+            backends.push(json!({"name": name, "labels": {}, "port": port, "protocol": protocol}));
+            backends.len() - 1
+        });
+        let backend = &mut backends[index];
+        if !self.target_label.is_empty() {
+            let labels = self.target_label.iter().map(|(key, value)| (key.clone(), json!(value)));
+            backend["labels"] = labels.collect::<Map<_, _>>().into();
+        }
+        put(backend, "port", self.target_port);
+        put(backend, "protocol", self.target_protocol.as_deref());
+        put(backend, "network", self.target_network.as_deref());
+        put(backend, "algorithm", self.algorithm.as_ref().map(|name| name.replace('-', "_")));
+        put(backend, "slow_start", self.slow_start.map(|time| time.0));
+        put(backend, "proxy_protocol", self.proxy_protocol.as_deref());
+        if let Some(cookie) = &self.sticky_cookie {
+            backend["sticky_cookie"] = json!(Some(cookie).filter(|name| !name.is_empty()));
+        }
+        for (field, value) in self.health.iter().filter_map(Value::as_object).flatten() {
+            backend["health"][field] = value.clone();
+        }
+    }
+
+    fn read_certificates(&self) -> Result<Value> {
+        if self.certificate.len() != self.key.len() {
+            return Err(Failure::usage("give one --key for each --certificate"));
+        }
+        let pairs = self.certificate.iter().zip(&self.key);
+        pairs
+            .map(|(chain, key)| Ok(json!({"chain": read_text(chain)?, "key": read_text(key)?})))
+            .collect()
+    }
+}
+
+/// A listener keeps its other options if its protocol and port stay the same.
+fn keep_options(new: &Value, old: &[Value]) -> Value {
+    let is_same = |old: &&Value| old["protocol"] == new["protocol"] && old["port"] == new["port"];
+    let mut listener = old.iter().find(is_same).unwrap_or(new).clone();
+    put(&mut listener, "backend", new.get("backend").cloned());
+    listener
+}
+
+fn listener(text: &str) -> Result<Value, String> {
+    let mut parts = text.splitn(3, ':');
+    let protocol = parts.next().filter(|protocol| PROTOCOLS.contains(protocol));
+    let port = parts.next().and_then(|port| port.parse::<u16>().ok());
+    let (Some(protocol), Some(port)) = (protocol, port) else {
+        let protocols = PROTOCOLS.join(", ");
+        return Err(format!("write PROTOCOL:PORT, such as http:8080; protocols: {protocols}"));
+    };
+    let mut listener = json!({"protocol": protocol.replace('-', "_"), "port": port});
+    put(&mut listener, "backend", parts.next());
+    Ok(listener)
+}
+
+fn health_check(text: &str) -> Result<Value, String> {
+    match text.split_once(':') {
+        Some(("http", path)) if path.starts_with('/') => Ok(json!({"kind": "http", "path": path})),
+        None if ["http", "tcp", "auto", "none"].contains(&text) => Ok(json!({"kind": text})),
+        _ => Err("write http:/PATH, tcp, auto or none".to_owned()),
+    }
+}
+
+pub(super) fn pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err("write KEY=VALUE".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use novacron_model::network::balancer::{CheckKind, LoadBalancerSpec};
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Flags {
+        #[command(flatten)]
+        spec: SpecFlags,
+    }
+
+    fn apply(spec: &mut Value, line: &str) -> LoadBalancerSpec {
+        Flags::parse_from(line.split(' ')).spec.apply(spec).unwrap();
+        let spec: LoadBalancerSpec = novacron_model::strict::decode(spec.clone()).unwrap();
+        spec.check().unwrap();
+        spec
+    }
+
+    #[test]
+    fn flags_create_a_spec_and_change_only_what_they_name() {
+        let mut spec = json!({"backends": []});
+        let line = "create --listen http:8080 --target-label tier=web --target-port 80 \
+                    --health http:/healthz";
+        let first = apply(&mut spec, line).backends.remove(0);
+        assert_eq!((first.port, first.health.kind), (80, CheckKind::Http));
+        let line = "set --backend api --target-label tier=api --limit header-timeout=1m";
+        let changed = apply(&mut spec, line);
+        assert_eq!(changed.backends[0], first);
+        assert_eq!(changed.backends[1].port, 8080);
+        assert_eq!(changed.protection.header_timeout, Seconds(60));
+    }
+}

@@ -1,0 +1,127 @@
+//! Load balancers: target selection, draining, port conflicts and refused changes.
+
+use novacron_control::Resource;
+use novacron_model::network::balancer::target::{Membership, TargetMode};
+use novacron_model::network::balancer::{PROXY, TargetState};
+use novacron_model::{Error, LoadBalancer, Project, Vm};
+use novacron_store::object;
+use serde_json::{Value, json};
+
+use crate::fixture::{World, error_text};
+
+fn spec(port: u16) -> Value {
+    json!({
+        "listeners": [{"protocol": "http", "port": port}],
+        "backends": [{"name": "web", "labels": {"tier": "web"}, "port": 80}],
+    })
+}
+
+fn set_tier(world: &mut World, name: &str, tier: &str) {
+    let old = world.get::<Vm>(name);
+    let mut new = old.clone();
+    new.meta.labels.insert("tier".to_owned(), tier.to_owned());
+    world.submit(|request| Vm::update(request, &old, new)).unwrap();
+}
+
+/// A load balancer `shop` with one running target, `web`.
+fn shop() -> World {
+    let mut world = World::single();
+    world.create::<Vm>("web", json!({"run": "running"})).unwrap();
+    world.create::<LoadBalancer>("shop", spec(8080)).unwrap();
+    world.run_event_driven();
+    set_tier(&mut world, "web", "web");
+    world.run_event_driven();
+    world
+}
+
+/// Reports as the proxy's node, for the current spec and selection.
+fn report(world: &mut World, drained: bool, error: Option<&Error>) {
+    let balancer = world.get::<LoadBalancer>("shop");
+    let selection = balancer.status.selection.unwrap();
+    let targets = selection.targets.iter();
+    let targets: Vec<_> =
+        targets.map(|it| json!({"id": it.id, "health": "healthy", "drained": drained})).collect();
+    let report = json!({
+        "node": "n1", "observed_generation": balancer.meta.generation, "error": error,
+        "selection_version": selection.version, "targets": targets,
+    });
+    world.report(&world.key::<LoadBalancer>("shop"), PROXY, &report);
+    world.run_control_loop();
+}
+
+fn is_serving(world: &World) -> Option<bool> {
+    let key = world.key::<Vm>("web");
+    let membership = object::section::<Membership>(&world.snapshot(), &key, "balancers/shop");
+    membership.unwrap().map(|membership| membership.serving)
+}
+
+#[test]
+fn a_stopping_vm_is_serving_until_the_proxy_has_drained_it() {
+    let mut world = shop();
+    report(&mut world, false, None);
+    let state = |world: &World| world.get::<LoadBalancer>("shop").status.target_state("web");
+    assert_eq!((state(&world), is_serving(&world)), (Some(TargetState::Healthy), Some(true)));
+    world.set::<Vm>("web", &json!({"run": "stopped"})).unwrap();
+    world.run_control_loop();
+    report(&mut world, false, None);
+    assert_eq!((state(&world), is_serving(&world)), (Some(TargetState::Draining), Some(true)));
+    report(&mut world, true, None);
+    assert_eq!((state(&world), is_serving(&world)), (Some(TargetState::Drained), Some(false)));
+}
+
+#[test]
+fn a_relabelled_vm_is_drained_and_then_removed() {
+    let mut world = shop();
+    set_tier(&mut world, "web", "db");
+    world.run_control_loop();
+    let targets =
+        |world: &World| world.get::<LoadBalancer>("shop").status.selection.unwrap().targets;
+    assert_eq!(targets(&world)[0].mode, TargetMode::Draining);
+    report(&mut world, true, None);
+    assert_eq!((targets(&world), is_serving(&world)), (vec![], None));
+}
+
+#[test]
+fn deleting_a_load_balancer_releases_its_vms_and_ports() {
+    let mut world = shop();
+    let taken = error_text(world.create::<LoadBalancer>("other", spec(8080)));
+    assert!(taken.starts_with("conflict spec.listeners[0].port: port 8080"), "{taken}");
+    let forward = json!({"nics": [{"ports": [{"host": 8080, "guest": 80}]}]});
+    assert!(error_text(world.create::<Vm>("db", forward)).contains("load balancer \"shop\""));
+    world.delete::<LoadBalancer>("shop", false).unwrap();
+    assert_eq!(is_serving(&world), None);
+    world.create::<LoadBalancer>("other", spec(8080)).unwrap();
+}
+
+#[test]
+fn vms_of_other_projects_are_never_targets() {
+    let mut world = shop();
+    world.create::<Project>("other", json!({})).unwrap();
+    world.project_name = "other";
+    world.create::<LoadBalancer>("shop", spec(8081)).unwrap();
+    world.run();
+    assert_eq!(world.get::<LoadBalancer>("shop").status.selection.unwrap().targets, vec![]);
+}
+
+#[test]
+fn a_spec_that_the_node_refuses_is_reverted() {
+    let mut world = shop();
+    report(&mut world, false, None);
+    world.set::<LoadBalancer>("shop", &spec(9090)).unwrap();
+    report(&mut world, false, Some(&Error::conflict("port 9090 is in use")));
+    let balancer = world.get::<LoadBalancer>("shop");
+    assert_eq!(balancer.spec.listeners[0].port, 8080);
+    assert_eq!(balancer.status.refused.unwrap().generation, 2);
+    world.create::<LoadBalancer>("other", spec(9090)).unwrap();
+    assert!(world.create::<LoadBalancer>("third", spec(8080)).is_err());
+}
+
+#[test]
+fn an_invalid_certificate_is_refused() {
+    let mut world = shop();
+    let change = json!({"certificates": [{"chain": "text", "key": "text"}]});
+    assert_eq!(
+        error_text(world.set::<LoadBalancer>("shop", &change)),
+        "invalid spec.certificates[0].chain: the certificate is not in PEM format"
+    );
+}

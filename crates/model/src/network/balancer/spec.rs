@@ -1,0 +1,400 @@
+//! The spec of a load balancer.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::compute::vm::Protocol;
+use crate::name::Name;
+use crate::secret::Secret;
+use crate::units::{Seconds, Time};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LoadBalancerSpec {
+    #[schema(max_items = 16)]
+    pub listeners: Vec<Listener>,
+    /// Groups of VMs that receive traffic. The first is the default for listeners.
+    #[schema(max_items = 16)]
+    pub backends: Vec<Backend>,
+    /// The first matching route applies. Without a match, the listener's backend is used.
+    #[serde(default)]
+    #[schema(max_items = 128)]
+    pub routes: Vec<HttpRoute>,
+    /// Chosen by the client's server name (SNI). The first is the default.
+    #[serde(default)]
+    #[schema(max_items = 8)]
+    pub certificates: Vec<Certificate>,
+    /// Obtains and renews a certificate from the node's ACME server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acme: Option<Acme>,
+    /// The node that runs the proxy; chosen automatically by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<Name>,
+    /// The node's address to listen on; all its IPv4 addresses by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, example = "192.0.2.10")]
+    pub address: Option<IpAddr>,
+    /// How long a stop, restart, deletion or migration of a target waits for its open requests and
+    /// connections.
+    #[serde(default = "drain_timeout")]
+    pub drain_timeout: Seconds,
+    #[serde(default)]
+    pub protection: Protection,
+    /// Sources whose traffic is dropped.
+    #[serde(default)]
+    #[schema(max_items = 1024)]
+    pub deny: Vec<DeniedSource>,
+    /// Addresses and prefixes that are exempt from per-source limits and automatic bans.
+    #[serde(default)]
+    #[schema(max_items = 256)]
+    pub allow: Vec<String>,
+    /// Keeps the most recent requests and connections in memory.
+    #[serde(default = "enabled")]
+    pub access_log: bool,
+}
+
+fn drain_timeout() -> Seconds {
+    Seconds(30)
+}
+
+fn enabled() -> bool {
+    true
+}
+
+impl LoadBalancerSpec {
+    /// Whether a VM with these labels is a target of any backend.
+    pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+        self.backends.iter().any(|backend| backend.selects(labels))
+    }
+
+    pub fn backend(&self, name: &Name) -> Option<&Backend> {
+        self.backends.iter().find(|backend| backend.name == *name)
+    }
+
+    /// The backend that receives a listener's traffic unless a route matches.
+    pub fn default_backend(&self, listener: &Listener) -> Option<&Backend> {
+        listener.backend.as_ref().map_or(self.backends.first(), |name| self.backend(name))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = BalancerListener)]
+pub struct Listener {
+    pub protocol: ListenerProtocol,
+    #[schema(minimum = 1, maximum = 65535)]
+    pub port: u16,
+    /// Defaults to the first backend.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backend: Option<Name>,
+    /// For `http`: redirects every request to the first `https` listener.
+    #[serde(default)]
+    pub redirect_https: bool,
+    /// Addresses and prefixes of upstream proxies. Their connections must start with a PROXY
+    /// protocol header, which names the client.
+    #[serde(default)]
+    #[schema(max_items = 16)]
+    pub trusted_proxies: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ListenerProtocol {
+    /// HTTP/1.1, WebSocket, and HTTP/2 with prior knowledge.
+    Http,
+    /// The same over TLS, which the proxy terminates.
+    Https,
+    Tcp,
+    /// TCP over TLS, which the proxy terminates.
+    Tls,
+    /// TLS that the targets terminate. Routes can match the server name.
+    TlsPassthrough,
+    Udp,
+}
+
+impl ListenerProtocol {
+    pub fn transport(self) -> Protocol {
+        if self == Self::Udp { Protocol::Udp } else { Protocol::Tcp }
+    }
+
+    pub fn is_http(self) -> bool {
+        matches!(self, Self::Http | Self::Https)
+    }
+}
+
+/// A group of VMs, and how traffic is distributed over them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = BalancerBackend)]
+pub struct Backend {
+    pub name: Name,
+    /// The project's VMs that have all of these labels are the targets.
+    pub labels: BTreeMap<String, String>,
+    /// The port in the guests.
+    #[schema(minimum = 1, maximum = 65535)]
+    pub port: u16,
+    #[serde(default)]
+    pub protocol: BackendProtocol,
+    /// The network over which targets are reached; that of their first NIC by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<Name>,
+    #[serde(default)]
+    pub algorithm: Algorithm,
+    #[serde(default)]
+    pub health: HealthCheck,
+    /// The name of a cookie that keeps each client on one target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(min_length = 1, max_length = 64)]
+    pub sticky_cookie: Option<String>,
+    /// The time over which a target that became healthy reaches its full weight.
+    #[serde(default)]
+    pub slow_start: Seconds,
+    /// Sends the client's address to the targets.
+    #[serde(default)]
+    pub proxy_protocol: ProxyProtocol,
+    /// Further attempts after a failed connection, or a failed idempotent request without a body.
+    #[serde(default = "retries")]
+    #[schema(maximum = 10)]
+    pub retries: u32,
+    #[serde(default = "connect_timeout")]
+    pub connect_timeout: Seconds,
+    /// How long a target may take to start its response.
+    #[serde(default = "response_timeout")]
+    pub response_timeout: Seconds,
+    /// Circuit breaker: the most concurrent requests or connections per target; 0 is unlimited.
+    #[serde(default)]
+    pub max_active: u32,
+    /// Passive health check: consecutive failures after which a target is ejected; 0 disables it.
+    #[serde(default = "eject_after")]
+    pub eject_after: u32,
+    /// How long an ejected target gets no traffic. Its next failure then ejects it again.
+    #[serde(default = "eject_for")]
+    pub eject_for: Seconds,
+}
+
+fn retries() -> u32 {
+    2
+}
+
+fn connect_timeout() -> Seconds {
+    Seconds(5)
+}
+
+fn response_timeout() -> Seconds {
+    Seconds(60)
+}
+
+fn eject_after() -> u32 {
+    5
+}
+
+fn eject_for() -> Seconds {
+    Seconds(10)
+}
+
+impl Backend {
+    pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+        self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+    }
+
+    /// The guest ports that the proxy connects to: for traffic, then for health checks.
+    pub fn guest_ports(&self) -> [(Protocol, u16); 2] {
+        let udp = self.protocol == BackendProtocol::Udp;
+        let traffic = (if udp { Protocol::Udp } else { Protocol::Tcp }, self.port);
+        match self.health.kind {
+            CheckKind::None => [traffic, traffic],
+            CheckKind::Auto if udp && self.health.port.is_none() => [traffic, traffic],
+            _ => [traffic, (Protocol::Tcp, self.health.port.unwrap_or(self.port))],
+        }
+    }
+}
+
+/// The protocol that the targets speak.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BackendProtocol {
+    #[default]
+    Http,
+    /// HTTP/2 without TLS, as gRPC servers use it.
+    Http2,
+    Tcp,
+    Udp,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = BalancerAlgorithm)]
+pub enum Algorithm {
+    #[default]
+    RoundRobin,
+    LeastConnections,
+    Random,
+    /// By the client's address.
+    SourceHash,
+    /// By the request's path and query.
+    UrlHash,
+    /// By the client's address; adding or removing a target moves only that target's clients.
+    ConsistentHash,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ProxyProtocol {
+    #[default]
+    None,
+    V1,
+    V2,
+}
+
+/// The active health check of a backend.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[schema(as = BalancerHealthCheck)]
+pub struct HealthCheck {
+    pub kind: CheckKind,
+    /// The path of HTTP checks.
+    pub path: String,
+    /// Defaults to the backend's port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    pub interval: Seconds,
+    pub timeout: Seconds,
+    /// Consecutive passes after which an unhealthy target is healthy.
+    pub rise: u32,
+    /// Consecutive failures after which a healthy target is unhealthy.
+    pub fall: u32,
+}
+
+impl Default for HealthCheck {
+    fn default() -> Self {
+        let (interval, timeout, path) = (Seconds(2), Seconds(2), "/".to_owned());
+        Self { kind: CheckKind::Auto, path, port: None, interval, timeout, rise: 2, fall: 3 }
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = BalancerCheckKind)]
+pub enum CheckKind {
+    /// For HTTP backends, any status below 500; for TCP, a connection; for UDP, no check.
+    #[default]
+    Auto,
+    /// A 2xx or 3xx status.
+    Http,
+    /// The target accepts a connection.
+    Tcp,
+    None,
+}
+
+/// A rule for requests. All of its conditions must match.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = BalancerRoute)]
+pub struct HttpRoute {
+    /// A host name, or `*.example.com` for its direct subdomains.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// A prefix of whole path segments: `/api` matches `/api/v1` but not `/apiary`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// Headers and their exact values.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+    /// Set either this or `redirect`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backend: Option<Name>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redirect: Option<Redirect>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = BalancerRedirect)]
+pub struct Redirect {
+    /// A URL or path. `{path}` is replaced by the request's path and query.
+    pub location: String,
+    /// 301, 302, 303, 307 or 308.
+    #[serde(default = "found")]
+    pub status: u16,
+}
+
+fn found() -> u16 {
+    302
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = BalancerCertificate)]
+pub struct Certificate {
+    /// The certificate and its intermediates, in PEM.
+    pub chain: String,
+    /// The private key, in PEM.
+    pub key: Secret,
+}
+
+/// The names of a certificate. They are validated with HTTP-01, through an `http` listener.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = BalancerAcme)]
+pub struct Acme {
+    #[schema(max_items = 32)]
+    pub domains: Vec<String>,
+    /// The contact address of the ACME account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub email: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DeniedSource {
+    /// An address or a prefix.
+    pub source: String,
+    /// When the entry expires; never by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<Time>,
+}
+
+/// Limits against floods. 0 disables a limit. An address is an IPv4 address or an IPv6 /64; a
+/// prefix is a /24 or a /48. Rates are per second, with a burst of one second.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[schema(as = BalancerProtection)]
+pub struct Protection {
+    pub connections: u32,
+    pub connections_per_prefix: u32,
+    pub connections_per_address: u32,
+    pub connection_rate: u32,
+    pub connection_rate_per_prefix: u32,
+    pub connection_rate_per_address: u32,
+    pub request_rate: u32,
+    pub request_rate_per_prefix: u32,
+    pub request_rate_per_address: u32,
+    /// The time for a TLS handshake and for a request's headers.
+    pub header_timeout: Seconds,
+    /// How long an HTTP connection without requests, or a UDP session, stays open.
+    pub idle_timeout: Seconds,
+    /// How long a TCP or WebSocket connection without traffic stays open.
+    pub tunnel_timeout: Seconds,
+    /// The lowest rate, in bytes per second, at which a client may send a body or read a response.
+    pub min_transfer_rate: u32,
+    /// Violations within a minute after which an address is banned.
+    pub ban_after: u32,
+    pub ban_for: Seconds,
+}
+
+impl Default for Protection {
+    fn default() -> Self {
+        Self {
+            connections: 50_000,
+            connections_per_prefix: 8000,
+            connections_per_address: 2000,
+            connection_rate: 50_000,
+            connection_rate_per_prefix: 4000,
+            connection_rate_per_address: 1000,
+            request_rate: 200_000,
+            request_rate_per_prefix: 20_000,
+            request_rate_per_address: 5000,
+            header_timeout: Seconds(10),
+            idle_timeout: Seconds(60),
+            tunnel_timeout: Seconds(3600),
+            min_transfer_rate: 256,
+            ban_after: 200,
+            ban_for: Seconds(300),
+        }
+    }
+}
