@@ -18,7 +18,7 @@ use crate::{output, task};
 
 #[derive(Debug, Clone, Args)]
 pub struct LaunchArgs {
-    /// Image to create the VM from, or a catalogue name such as debian/12
+    /// Image to create the VM from, a catalogue name such as debian/12, or a file to import first
     image: String,
     /// Name of the new VM
     #[arg(value_name = "VM")]
@@ -108,6 +108,7 @@ impl Restart {
 
 pub async fn launch(session: &Session, args: &LaunchArgs) -> Result<()> {
     let mut spec = spec(Some(&args.image), &args.spec)?;
+    import_image_file(session, &mut spec).await?;
     spec["run"] = json!("running");
     create_vm(session, &args.name, &args.spec, spec, "is running").await?;
     if session.is_table() && !args.spec.wait.no_wait {
@@ -117,8 +118,29 @@ pub async fn launch(session: &Session, args: &LaunchArgs) -> Result<()> {
 }
 
 pub async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
-    let spec = spec(args.image.as_deref(), &args.spec)?;
+    let mut spec = spec(args.image.as_deref(), &args.spec)?;
+    import_image_file(session, &mut spec).await?;
     create_vm(session, &args.name, &args.spec, spec, "created").await
+}
+
+/// Replaces an image that is given as a file or a URL with the name of its import.
+async fn import_image_file(session: &Session, spec: &mut Value) -> Result<()> {
+    if let Some(source) = spec["image"].as_str().filter(|source| is_image_file(source)) {
+        spec["image"] = json!(crate::storage::image::ensure_imported(session, source).await?);
+    }
+    Ok(())
+}
+
+/// Whether an argument is a path or a URL. A catalogue name such as `ubuntu/24.04` is neither.
+fn is_image_file(source: &str) -> bool {
+    const EXTENSIONS: [&str; 16] = [
+        "qcow2", "qcow", "img", "raw", "vmdk", "vhd", "vhdx", "vdi", "qed", "ova", "iso", "tar",
+        "gz", "xz", "zst", "bz2",
+    ];
+    let extension = source.rsplit_once('.').map(|(_, extension)| extension.to_ascii_lowercase());
+    source.starts_with(['.', '/'])
+        || source.contains("://")
+        || extension.is_some_and(|extension| EXTENSIONS.contains(&extension.as_str()))
 }
 
 async fn create_vm(
