@@ -49,6 +49,8 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
   })
   const hasUsers = first?.kind === 'provider' && preview.data?.some((item) => item.goes.some(({ kind }) => kind === 'user'))
   const needsForce = hasUsers || running.length > 0
+  // The preview is made without force or unprotect, so the refusals that they lift are not shown.
+  const refusal = needsForce || unprotect ? undefined : preview.data?.find((item) => item.refusal)?.refusal
   const ready = targets.length > 0 && !preview.error && (!phrase || typed.trim() === phrase) && (!needsForce || force)
 
   const confirmDelete = async () => {
@@ -78,6 +80,7 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
         <ProblemBox error={preview.error} compact />
       ) : preview.data ? (
         <div className="space-y-3">
+          {refusal && <p className="text-warn">{refusal.message}{refusal.hint && `; ${refusal.hint}`}</p>}
           <Refs title="Will be deleted" refs={[...(targets.length > 1 ? targets : []), ...preview.data.flatMap((item) => item.goes)]} />
           <Refs title="Will be kept" refs={preview.data.flatMap((item) => item.stays)} />
           {unseen > 0 && (

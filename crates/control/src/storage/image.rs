@@ -7,6 +7,7 @@ use novacron_model::storage::checksum;
 use novacron_model::storage::image::{ImageSource, ImageSpec, ImageState, ImageStatus};
 use novacron_model::task::Action;
 use novacron_model::{Error, Image, Node, Object, Result, key};
+use novacron_store::version::MORE_IMAGE_FORMATS;
 use novacron_store::{Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -15,6 +16,7 @@ use crate::admission::{
     check_not_deleting, display_keys, immutable_field, project_row, require_unchanged_record,
     rewrite,
 };
+use crate::cluster::member::version;
 use crate::events::display_ref;
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
@@ -67,6 +69,10 @@ pub(crate) fn import(
     mut draft: Draft<Image>,
 ) -> Result<(Object<Image>, Uuid)> {
     draft.spec.sha256 = draft.spec.sha256.as_deref().map(checksum::parse).transpose()?;
+    if draft.spec.sha256.as_ref().is_some_and(|sum| sum.len() == checksum::SHA512_DIGITS) {
+        let allowed = version::require(request.state, MORE_IMAGE_FORMATS, "a SHA-512 checksum");
+        allowed.map_err(|error| error.at("spec.sha256"))?;
+    }
     check(&draft.spec)?;
     let project = request.project_ref()?;
     reference::pool(request.state, txn, &draft.spec.pool, "spec.pool")?;
