@@ -3,10 +3,10 @@ import type { KindName } from './types'
 
 const PLURALS: Record<KindName, string> = {
   vm: 'vms', volume: 'volumes', image: 'images', network: 'networks', snapshot: 'snapshots', group: 'groups', task: 'tasks',
-  node: 'nodes', pool: 'pools', profile: 'profiles', project: 'projects', token: 'tokens', user: 'users',
+  node: 'nodes', pool: 'pools', profile: 'profiles', 'device-class': 'device-classes', project: 'projects', token: 'tokens', user: 'users',
   organization: 'organizations', role: 'roles', grant: 'grants', quota: 'quotas', provider: 'providers',
 }
-const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['node', 'pool', 'profile', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'provider'])
+const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['node', 'pool', 'profile', 'device-class', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'provider'])
 
 export const ALL_KINDS = Object.keys(PLURALS) as KindName[]
 
@@ -39,7 +39,7 @@ export function readKind(text: string): KindName | undefined {
 
 /** The kind's name as used in a sentence. */
 export function displayKind(kind: string): string {
-  return kind === 'vm' ? 'VM' : kind
+  return kind === 'vm' ? 'VM' : kind.replaceAll('-', ' ')
 }
 
 /** An object's name as used in a sentence: `VM web`. A cluster-wide target has no kind prefix. */
@@ -48,5 +48,5 @@ export function called({ kind, name }: { kind: string; name: string }): string {
 }
 
 export function displayPlural(kind: KindName): string {
-  return kind === 'vm' ? 'VMs' : PLURALS[kind]
+  return kind === 'vm' ? 'VMs' : PLURALS[kind].replaceAll('-', ' ')
 }

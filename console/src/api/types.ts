@@ -12,7 +12,7 @@ type Sent<T> = T extends readonly (infer U)[]
 
 export type KindName =
   | 'vm' | 'volume' | 'image' | 'network' | 'snapshot' | 'group' | 'task' | 'node' | 'pool' | 'project' | 'token' | 'user'
-  | 'organization' | 'role' | 'grant' | 'quota' | 'provider' | 'profile'
+  | 'organization' | 'role' | 'grant' | 'quota' | 'provider' | 'profile' | 'device-class'
 
 /** An empty set of labels is left out. */
 export type Meta = Sent<Omit<S['Meta'], 'labels' | 'annotations'>> & Pick<S['Meta'], 'labels' | 'annotations'>
@@ -62,6 +62,7 @@ export type GroupSpec = S['GroupSpec']
 export type Group = Obj<Sent<S['GroupSpec']>, Sent<S['GroupStatus']>>
 export type Project = Obj<Sent<S['ProjectSpec']>>
 export type Profile = Obj<Sent<S['ProfileSpec']>, Sent<S['ProfileStatus']>>
+export type DeviceClass = Obj<Sent<S['DeviceClassSpec']>, Sent<S['DeviceClassStatus']>>
 export type Pool = Obj<Sent<S['PoolSpec']>, Sent<S['PoolStatus']>>
 export type Node = Obj<Sent<S['NodeSpec']>, Sent<S['NodeStatus']>>
 export type NodePatch = S['NodePatch']
@@ -139,6 +140,7 @@ export interface Kinds {
   node: Node
   pool: Pool
   profile: Profile
+  'device-class': DeviceClass
   project: Project
   token: Token
   user: User

@@ -1,6 +1,6 @@
 // The console's pages, grouped as the sidebar shows them. The sidebar, tabs, search and keyboard shortcuts all read this table.
 import {
-  Activity, Boxes, CircleGauge, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, Zap, type LucideIcon,
+  Activity, Boxes, CircleGauge, Cpu, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, Zap, type LucideIcon,
 } from 'lucide-react'
 
 export interface NavPage {
@@ -43,6 +43,7 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
       single(Disc3, { to: `${base}/images`, label: 'Images', key: 'i', keywords: 'iso templates catalog' }),
       single(Group, { to: `${base}/groups`, label: 'Placement groups', key: 'g', keywords: 'anti-affinity affinity' }),
       single(Zap, { to: '/profiles', label: 'Performance profiles', system: true, keywords: 'tuning huge pages io_uring ksm' }),
+      single(Cpu, { to: '/device-classes', label: 'Device classes', system: true, keywords: 'gpu pci usb passthrough vfio sr-iov' }),
     ),
     group(
       'Storage',

@@ -94,6 +94,7 @@ const routes = root.addChildren([
     systemPage('/placement', lazyRouteComponent(() => import('../pages/placement/PlacementPage'), 'PlacementPage')),
     systemPage('/pools', lazyRouteComponent(() => import('../pages/pools/PoolsPage'), 'PoolsPage')),
     systemPage('/profiles', lazyRouteComponent(() => import('../pages/profiles/ProfilesPage'), 'ProfilesPage')),
+    systemPage('/device-classes', lazyRouteComponent(() => import('../pages/devices/DeviceClassesPage'), 'DeviceClassesPage')),
     systemPage('/history', history),
     systemPage('/history/$tab', history),
     systemPage('/tokens', lazyRouteComponent(() => import('../pages/tokens/TokensPage'), 'TokensPage')),

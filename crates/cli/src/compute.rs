@@ -1,5 +1,6 @@
 //! Virtual machines: their lifecycle, placement and migration.
 
+pub mod device_class;
 pub mod group;
 pub mod profile;
 pub mod vm;

@@ -103,6 +103,9 @@ pub enum Command {
     /// Manage performance profiles
     #[command(subcommand)]
     Profile(verbs::StandardCommand<novacron_model::Profile>),
+    /// Manage classes of GPUs and other host devices for passthrough
+    #[command(subcommand)]
+    DeviceClass(verbs::StandardCommand<novacron_model::DeviceClass>),
     /// Manage VM disk snapshots and snapshot schedules
     #[command(subcommand)]
     Snapshot(storage::snapshot::SnapshotCommand),
@@ -235,6 +238,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Lb(command) => Box::pin(command.run(&session)).await,
         Command::Group(command) => command.run(&session).await,
         Command::Profile(command) => command.run(&session).await,
+        Command::DeviceClass(command) => command.run(&session).await,
         Command::Snapshot(command) => storage::snapshot::run(&session, command).await,
         Command::Backup(command) => backup::run(&session, command).await,
         Command::Repository(command) => backup::repository::run(&session, command).await,

@@ -2,6 +2,7 @@
 
 pub mod balance;
 pub mod capacity;
+mod device_class;
 pub(crate) mod failover;
 pub mod group;
 pub(crate) mod migration;

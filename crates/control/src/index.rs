@@ -7,6 +7,7 @@
 //! | [`PROJECT`] = project uid | spec of VMs, volumes, images, snapshots, own networks, providers | objects that block project deletion |
 //! | [`POOL`] = pool name | spec of volumes, images | objects that block pool deletion |
 //! | [`NETWORK`] = network uid | spec of VMs | VMs that block network deletion |
+//! | [`DEVICE_CLASS`] = class uid | spec of VMs | VMs that block the deletion of a device class |
 //! | [`GROUP`] = group uid | spec of VMs | a group's VMs, which block its deletion |
 //! | `beside:GROUP` = `node/NAME`, `zone/NAME` | `vm#placement` | where a group's VMs are |
 //! | [`IMAGE`] = image uid | spec of VMs, volumes | objects that block image deletion |
@@ -41,6 +42,7 @@ pub const NODE: &str = novacron_model::key::NODE_INDEX;
 pub const PROJECT: &str = "project";
 pub const POOL: &str = "pool";
 pub const NETWORK: &str = "network";
+pub const DEVICE_CLASS: &str = "device-class";
 pub const GROUP: &str = "group";
 pub const IMAGE: &str = novacron_model::key::IMAGE_INDEX;
 pub const COPIES: &str = novacron_model::key::COPIES_INDEX;

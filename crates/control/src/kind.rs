@@ -40,6 +40,7 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::JoinToken => V::visit::<model::JoinToken>(),
         KindId::Pool => V::visit::<model::Pool>(),
         KindId::Profile => V::visit::<model::Profile>(),
+        KindId::DeviceClass => V::visit::<model::DeviceClass>(),
         KindId::Token => V::visit::<model::Token>(),
         KindId::User => V::visit::<model::User>(),
         KindId::Provider => V::visit::<model::Provider>(),

@@ -2,9 +2,11 @@
 
 pub mod balance;
 pub mod cpu_set;
+pub mod device_class;
 pub mod file_mode;
 pub mod group;
 pub mod guest_access;
+pub mod host_device;
 pub mod placement;
 pub mod profile;
 pub mod vm;

@@ -38,6 +38,7 @@ pub use cluster::keyring::Keyring;
 pub use cluster::member::Member;
 pub use cluster::node::Node;
 pub use compute::cpu_set::CpuSet;
+pub use compute::device_class::DeviceClass;
 pub use compute::file_mode::FileMode;
 pub use compute::group::Group;
 pub use compute::profile::Profile;

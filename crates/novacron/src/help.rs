@@ -19,7 +19,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Storage", "volume image snapshot pool"),
     ("Backup", "backup repository"),
     ("Network", "network lb"),
-    ("Cluster and scheduling", "cluster node group profile explain what-if state"),
+    ("Cluster and scheduling", "cluster node group profile device-class explain what-if state"),
     ("Monitoring", "top metrics logs task events audit history"),
     ("Tenant", "project organization quota usage"),
     ("Authentication and RBAC", "user role grant token provider account"),

@@ -23,9 +23,11 @@ pub const PROFILES: u32 = 4;
 pub const LOAD_BALANCERS: u32 = 4;
 /// Added VMs with CPU, memory and NIC hot-plug.
 pub const HOTPLUG: u32 = 4;
+/// Added device classes, and VMs with host devices.
+pub const HOST_DEVICES: u32 = 4;
 /// Added the replicated copy of UEFI variables and TPM state.
 pub const FIRMWARE_STATE: u32 = 4;
-/// Added VHD, VDI, QED, QCOW, Parallels and OVA as values of an image's format.
+/// Added VHD, VDI, QED, QCOW, Parallels and OVA as values of an image's format, and SHA-512 sums.
 pub const MORE_IMAGE_FORMATS: u32 = 4;
 /// Added backups of VMs, with their repositories, keys and jobs.
 pub const BACKUPS: u32 = 4;

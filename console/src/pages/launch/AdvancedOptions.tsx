@@ -2,6 +2,7 @@
 import { useList } from '../../api/queries'
 import type { CpuModel, Firmware, Ha, NumaPolicy, Preset, RestartPolicy } from '../../api/types'
 import { SelectField, TextField } from '../../components/Field'
+import { DeviceCounts } from '../devices/DeviceCounts'
 import { NUMA_POLICIES, PINNING_LABEL } from '../vm/hardware/Numa'
 import { CPU_MODELS, FIRMWARES, PRESETS } from '../vm/hardware/Machine'
 import { useProfileOptions } from '../vm/hardware/Performance'
@@ -25,6 +26,13 @@ export const HA_PORTS_HINT = 'After a failover, forwarded ports are at the new n
 const ORDERS: { value: LaunchForm['boot']; label: string }[] = [
   { value: '', label: 'Disk, then CD-ROM' },
   { value: 'cdrom', label: 'CD-ROM, then disk' },
+]
+
+const GUEST_AGENT_MODES: { value: LaunchForm['guestAgent']; label: string }[] = [
+  { value: '', label: 'Install in catalogue images' },
+  { value: 'install', label: 'Install' },
+  { value: 'unrestricted', label: 'Install, and allow exec on the RHEL family' },
+  { value: 'skip', label: 'Do not install' },
 ]
 
 /** `iso`: there is a CD-ROM drive beside the disk. */
@@ -71,6 +79,13 @@ export function AdvancedOptions({ form, set, errors, iso }: PartProps & { iso: b
           label="NUMA policy" value={form.numa} options={NUMA_POLICIES} error={errors['spec.numa']}
           onChange={(event) => set({ numa: event.target.value as NumaPolicy })}
         />
+        {!iso && !form.empty && (
+          <SelectField
+            label="Guest agent" value={form.guestAgent} options={GUEST_AGENT_MODES} error={errors['spec.cloud_init.guest_agent']}
+            onChange={(event) => set({ guestAgent: event.target.value as LaunchForm['guestAgent'] })}
+          />
+        )}
+        <DeviceCounts counts={form.devices} error={errors['spec.devices']} onChange={(devices) => set({ devices })} />
         <TextField
           label="Labels" value={form.labels} placeholder="tier=web stage=test" error={errors['meta.labels']}
           onChange={(event) => set({ labels: event.target.value })}

@@ -2,6 +2,7 @@
 import type { CloudInit, CpuModel, Firmware, Ha, NumaPolicy, PortForward, Preset, RestartPolicy, VmDraft, VmSpec } from '../../api/types'
 import { bytesFlag } from '../../components/format'
 import { parseQuantity, readQuantity } from '../../components/quantity'
+import { requestsOf, type Counts } from '../devices/DeviceCounts'
 
 export interface LaunchForm {
   /** Its name, or an entry of the catalogue such as `debian/12`. */
@@ -33,6 +34,9 @@ export interface LaunchForm {
   numa: NumaPolicy
   /** Pins each vCPU to a dedicated physical CPU. */
   pinned: boolean
+  devices: Counts
+  /** Empty for the default, which installs the agent in catalogue images. */
+  guestAgent: '' | 'install' | 'unrestricted' | 'skip'
   labels: string
 }
 
@@ -52,7 +56,7 @@ export const SIZES: Size[] = [
 export const EMPTY_FORM: LaunchForm = {
   image: '', whole: false, empty: false, name: '', size: 'M', cpus: '2', memory: '2GiB', disk: '20GiB', sshKey: '', password: '', userData: '',
   network: '', ports: '', pool: '', restart: 'on_failure', ha: 'none', preset: 'linux', firmware: 'bios', cpuModel: 'baseline', tpm: false, boot: '', numa: 'preferred',
-  profile: 'balanced', pinned: false, labels: '',
+  profile: 'balanced', pinned: false, devices: {}, guestAgent: '', labels: '',
 }
 
 /** Validation errors by API field name. */
@@ -98,6 +102,7 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   if (form.profile !== 'balanced') spec.profile = form.profile
   if (form.numa !== 'preferred') spec.numa = form.numa
   if (form.pinned) spec.pinned = true
+  if (requestsOf(form.devices).length > 0) spec.devices = requestsOf(form.devices)
   const order = bootOrder(form, hasDisk, iso)
   if (order.length > 0) spec.boot = order
   if (iso) spec.cdroms = [{ name: 'cd0', image: form.image }]
@@ -126,6 +131,7 @@ function cloudInit(form: LaunchForm, keys: string[]): CloudInit {
   if (keys.length > 0) cloud.ssh_keys = keys
   if (form.password) cloud.password = form.password
   if (form.userData.trim()) cloud.user_data = form.userData
+  if (form.guestAgent) cloud.guest_agent = form.guestAgent
   return cloud
 }
 
@@ -177,6 +183,7 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   if (form.profile !== 'balanced') flag('--profile', form.profile)
   if (form.numa !== 'preferred') flag('--numa', form.numa)
   if (form.pinned) parts.push('--pinned')
+  for (const request of requestsOf(form.devices)) flag('--device', `${request.class}:${request.count}`)
   const order = bootOrder(form, hasDisk, iso)
   if (order.length > 0) flag('--boot', order.join(','))
   for (const label of form.labels.split(/[\s,]+/).filter(Boolean)) flag('--label', label)
@@ -186,6 +193,7 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   parts.push('--no-ssh-key')
   if (form.password) parts.push('--password-stdin')
   if (form.userData.trim()) flag('--cloud-init', 'USER-DATA.yaml')
+  if (form.guestAgent) flag('--guest-agent', form.guestAgent)
   return parts.join(' ')
 }
 

@@ -8,6 +8,7 @@ import { MetricCharts } from '../../components/metrics/MetricCharts'
 import { DetailList, Loaded, Page, Panel, Skeleton } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { Tabs } from '../../components/Tabs'
+import { NodeDevices } from '../devices/NodeDevices'
 import { AllocationMeters } from './Allocation'
 import { Maintenance } from './Maintenance'
 import { Held, NodeActions } from './NodeActions'
@@ -116,6 +117,7 @@ function Hardware({ node }: { node: Node }) {
         </Panel>
       ))}
       <NodeCells node={node} />
+      <NodeDevices node={node} />
     </div>
   )
 }

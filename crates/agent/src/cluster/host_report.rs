@@ -75,7 +75,10 @@ async fn report(node: &Arc<Node>, started: Time, queries: &mut UsageQueries) -> 
 async fn report_node(node: &Node, started: Time) -> Result<()> {
     let state = node.store.snapshot();
     let own = object::expect::<NodeKind>(&state, None, node.name())?;
-    let report = node_report(node, started);
+    let mut report = node_report(node, started);
+    if let Some(passthrough) = node.config.hypervisor.passthrough() {
+        report.devices = passthrough.inventory().await;
+    }
     if own.status.report.as_ref() == Some(&report) {
         return Ok(());
     }
@@ -97,6 +100,7 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
         memory: host.memory,
         huge_pages: host.huge_pages,
         cells: host.cells.clone(),
+        devices: Vec::new(),
         hypervisors: vec![HypervisorReport {
             driver: driver.driver.to_owned(),
             version: driver.version.clone(),

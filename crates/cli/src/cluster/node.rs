@@ -40,6 +40,7 @@ pub const NOUN: ResourceKind<Node> = ResourceKind::new(&[
     }),
     Column::detail("Guest CPU model", guest_cpu_models),
     Column::detail("NUMA cells", cells),
+    Column::detail("Devices", crate::compute::device_class::of_node),
     Column::detail("Huge pages", |node| {
         let total = node.status.report.as_ref().map(|report| report.huge_pages);
         let allocated = node.status.allocated.huge_pages;

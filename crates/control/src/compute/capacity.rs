@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use novacron_model::cluster::node::Allocation;
+use novacron_model::compute::host_device::AssignedDevice;
 use novacron_model::compute::vm::{CellShare, Migration, Placement};
 use novacron_model::{Bytes, Code, Error, MilliCpu, Node, Object, Vm};
 use novacron_store::{CounterAdd, Snapshot, object};
@@ -15,6 +16,7 @@ use novacron_store::{CounterAdd, Snapshot, object};
 use crate::index;
 
 pub(crate) mod cells;
+pub(crate) mod devices;
 pub(crate) mod huge_pages;
 
 use cells::{CELL_CPU, CELL_MEMORY, NumaMisfit, ResourceRequest};
@@ -64,18 +66,31 @@ pub(crate) struct VmAllocation {
     pub memory: Bytes,
     pub cells: Vec<CellShare>,
     pub huge_pages: bool,
+    pub devices: Vec<AssignedDevice>,
 }
 
 impl VmAllocation {
     pub fn of(placement: &Placement) -> Self {
-        let Placement { cpu, memory, cells, huge_pages, .. } = placement;
-        Self { cpu: *cpu, memory: *memory, cells: cells.clone(), huge_pages: *huge_pages }
+        let Placement { cpu, memory, cells, huge_pages, devices, .. } = placement;
+        Self {
+            cpu: *cpu,
+            memory: *memory,
+            cells: cells.clone(),
+            huge_pages: *huge_pages,
+            devices: devices.clone(),
+        }
     }
 
     /// The resources reserved on the target of a migration.
     pub fn reserved(migration: &Migration) -> Self {
-        let Migration { cpu, memory, cells, huge_pages, .. } = migration;
-        Self { cpu: *cpu, memory: *memory, cells: cells.clone(), huge_pages: *huge_pages }
+        let Migration { cpu, memory, cells, huge_pages, devices, .. } = migration;
+        Self {
+            cpu: *cpu,
+            memory: *memory,
+            cells: cells.clone(),
+            huge_pages: *huge_pages,
+            devices: devices.clone(),
+        }
     }
 
     /// Records the allocation in a placement.
@@ -85,6 +100,7 @@ impl VmAllocation {
             memory: placement.memory,
             cells: placement.cells,
             huge_pages: placement.huge_pages,
+            devices: placement.devices,
         } = self;
     }
 }
@@ -114,9 +130,13 @@ pub(crate) fn reallocate(
     // The VM may keep its current allocation, even if the node's capacity has shrunk.
     capacities.iter_mut().for_each(cells::CellCapacity::allow_current);
     cells::release_cells(&mut capacities, &placement.cells);
-    let cells = cells::refit(&capacities, request, &placement.cells, live)?;
+    let devices = placement.devices.clone();
+    let cells = match cells::fit_near(&capacities, request, &devices).filter(|_| !live) {
+        Some(cells) => cells,
+        None => cells::refit(&capacities, request, &placement.cells, live)?,
+    };
     let huge_pages = gets_huge_pages(state, node, request, placement, live);
-    Ok(VmAllocation { cpu: size.cpu, memory: size.memory, cells, huge_pages })
+    Ok(VmAllocation { cpu: size.cpu, memory: size.memory, cells, huge_pages, devices })
 }
 
 /// Whether a VM that stays on its node gets huge pages. A running guest keeps its page size.
@@ -208,8 +228,8 @@ fn counter_changes(node: &Object<Node>, from: &VmAllocation, to: &VmAllocation) 
         *adds.entry(name).or_default() -= amount;
     }
     let add = |(name, delta): (String, i64)| {
-        let pinned_limit = name.starts_with(PINNED).then_some(1);
-        let max = limits.get(&name).copied().or(pinned_limit).filter(|_| delta > 0);
+        let is_exclusive = name.starts_with(PINNED) || name.starts_with(devices::DEVICE);
+        let max = limits.get(&name).copied().or(is_exclusive.then_some(1)).filter(|_| delta > 0);
         CounterAdd { name, delta, min: None, max }
     };
     adds.into_iter().map(add).filter(|add| add.delta != 0).collect()
@@ -224,6 +244,8 @@ fn amounts(node: &str, share: &VmAllocation) -> BTreeMap<String, i64> {
     if share.huge_pages {
         amounts.insert(counter(HUGE_PAGES, node), signed(share.memory.0));
     }
+    let addresses = share.devices.iter().flat_map(AssignedDevice::addresses);
+    amounts.extend(addresses.map(|address| (devices::counter(node, address), 1)));
     for cell in &share.cells {
         amounts.insert(cell_counter(CELL_CPU, node, cell.cell), signed(cell.cpu.0));
         amounts.insert(cell_counter(CELL_MEMORY, node, cell.cell), signed(cell.memory.0));
@@ -232,7 +254,7 @@ fn amounts(node: &str, share: &VmAllocation) -> BTreeMap<String, i64> {
     amounts
 }
 
-/// The limits of a node's counters, except those for pinned CPUs.
+/// The limits of a node's counters, except those for pinned CPUs and host devices.
 fn limits(node: &Object<Node>) -> BTreeMap<String, i64> {
     let (Some(total), Some(report)) = (of(node), &node.status.report) else {
         return BTreeMap::new();
@@ -265,6 +287,7 @@ pub(crate) fn exhausted(name: &str) -> Error {
         CELL_CPU => format!("NUMA cell {part} of node \"{node}\" has too little free CPU"),
         CELL_MEMORY => format!("NUMA cell {part} of node \"{node}\" has too little free memory"),
         PINNED => format!("CPU {part} of node \"{node}\" is already pinned to another VM"),
+        devices::DEVICE => format!("device {part} of node \"{node}\" is reserved for another VM"),
         CPU => format!("node \"{node}\" does not have enough free CPU"),
         HUGE_PAGES => format!("node \"{node}\" does not have enough free huge pages"),
         other => format!("node \"{node}\" does not have enough free {other}"),
@@ -278,7 +301,7 @@ pub fn recount(state: &Snapshot, node: &str) -> Vec<(String, i64, i64)> {
     let placed = object::indexed::<Vm>(state, index::NODE, node);
     let mut sums =
         BTreeMap::from([CPU, MEMORY, HUGE_PAGES, VMS].map(|resource| (counter(resource, node), 0)));
-    for resource in [CELL_CPU, CELL_MEMORY, PINNED] {
+    for resource in [CELL_CPU, CELL_MEMORY, PINNED, devices::DEVICE] {
         let prefix = format!("{}/", counter(resource, node));
         sums.extend(state.counters(&prefix).map(|(name, _)| (name.to_owned(), 0)));
     }

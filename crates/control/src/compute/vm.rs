@@ -26,6 +26,7 @@ mod check;
 mod clone;
 mod create;
 mod delete;
+pub(crate) mod devices;
 mod disks;
 mod finalise;
 mod from_backup;

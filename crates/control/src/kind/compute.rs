@@ -1,5 +1,6 @@
 //! Hooks of VMs and placement groups.
 
+use novacron_model::compute::host_device::DeviceRequest;
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT};
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
@@ -92,10 +93,15 @@ fn vm_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
     struct Spec {
         cpus: u64,
         memory: Bytes,
+        #[serde(default)]
+        devices: Vec<DeviceRequest>,
     }
-    let Spec { cpus, memory } = serde_json::from_str(spec.get()).ok()?;
+    let Spec { cpus, memory, devices } = serde_json::from_str(spec.get()).ok()?;
     let (vms, cpus) = ((QuotaResource::Vms, 1), (QuotaResource::Cpus, cpus));
-    Some(Amounts::from([vms, cpus, (QuotaResource::Memory, memory.0)]))
+    let mut amounts = Amounts::from([vms, cpus, (QuotaResource::Memory, memory.0)]);
+    let devices: u64 = devices.iter().map(|request| u64::from(request.count)).sum();
+    amounts.extend((devices > 0).then_some((QuotaResource::Devices, devices)));
+    Some(amounts)
 }
 
 fn vm_progress_node(state: &Snapshot, key: &str) -> Option<Name> {

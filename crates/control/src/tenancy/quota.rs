@@ -403,6 +403,9 @@ fn check_spec(state: &Snapshot, spec: &QuotaSpec) -> Result<()> {
     {
         version::require(state, SSO_AND_KEY_ROTATION, "a quota of users or grants")?;
     }
+    if spec.hard.keys().chain(spec.soft.keys()).any(|it| *it == QuotaResource::Devices) {
+        version::require(state, novacron_store::version::HOST_DEVICES, "a quota of devices")?;
+    }
     if spec.hard.keys().chain(spec.soft.keys()).any(|it| *it == QuotaResource::LoadBalancers) {
         let required = novacron_store::version::LOAD_BALANCERS;
         version::require(state, required, "a quota of load balancers")?;

@@ -88,6 +88,7 @@ impl World {
             memory,
             huge_pages: Bytes(0),
             cells: vec![],
+            devices: vec![],
             hypervisors: vec![driver],
             remarks: vec![],
             simulated: true,

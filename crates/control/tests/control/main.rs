@@ -15,6 +15,7 @@ mod fixture;
 mod groups;
 mod hardware;
 mod health;
+mod host_devices;
 mod hotplug;
 mod load_balancers;
 mod maintenance;

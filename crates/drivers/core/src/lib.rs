@@ -14,6 +14,7 @@ pub mod freeze;
 mod guest;
 mod machine;
 pub mod migration;
+mod passthrough;
 mod streaming;
 
 use async_trait::async_trait;
@@ -39,6 +40,7 @@ pub use machine::{
 pub use migration::{
     Migration, MigrationParams, MigrationProgress, Mirror, PostCopy, Streams, TransferState,
 };
+pub use passthrough::Passthrough;
 pub use streaming::StreamingExec;
 
 /// The capabilities of a driver on this host, used for scheduling and for accurate errors.
@@ -174,6 +176,11 @@ pub trait Hypervisor: Send + Sync + 'static {
 
     /// Bridge networking. Without it, no machine may have a NIC on a bridge.
     fn bridges(&self) -> Option<&dyn Bridges> {
+        None
+    }
+
+    /// Host devices. Without it, the node reports none, so no machine has any.
+    fn passthrough(&self) -> Option<&dyn Passthrough> {
         None
     }
 

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use novacron_model::CpuSet;
+use novacron_model::compute::host_device::AssignedDevice;
 use novacron_model::compute::profile::ProfileSpec;
 use novacron_model::compute::vm::{
     Cpu, DiskBus, Firmware, Layout, NicModel, NumaPolicy, Platform, Preset, Protocol,
@@ -42,6 +43,8 @@ pub struct Machine {
     /// Read-only `cidata` disk.
     pub cidata: Option<PathBuf>,
     pub nics: Vec<NicPort>,
+    /// Host devices to pass through.
+    pub devices: Vec<AssignedDevice>,
     pub preset: Preset,
     /// Firmware settings persist for the life of the VM.
     pub firmware: Firmware,

@@ -6,6 +6,7 @@
 
 mod drives;
 mod firmware;
+pub(crate) mod host_devices;
 pub(crate) mod slots;
 mod syntax;
 pub(super) mod tuning;
@@ -75,6 +76,7 @@ pub(super) struct Backends {
     pub no_json_netdev: bool,
     /// The I/O mode of each drive, in order.
     pub disks: Vec<DiskIo>,
+    pub host_devices: Vec<host_devices::ClaimedDevice>,
 }
 
 pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Result<Vec<OsString>> {
@@ -103,6 +105,7 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
         args.nic(index, nic, context.taps.get(&index))?;
     }
     args.fixed_devices(machine);
+    args.host_devices(&context.backends.host_devices);
     if machine.paused || machine.incoming {
         args.arg("-S");
     }

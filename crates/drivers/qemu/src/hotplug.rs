@@ -122,7 +122,7 @@ impl Guest {
     }
 
     /// Asks the guest to release a device and waits until `is_gone`. `what` names it for users.
-    async fn unplug<Gone: Future<Output = Result<bool>>>(
+    pub(super) async fn unplug<Gone: Future<Output = Result<bool>>>(
         &self,
         device: &str,
         what: &str,

@@ -14,7 +14,7 @@
 //! * `vm_state`, `tpm`: VM state that persists across starts, and the TPM emulator.
 //! * `serial`, `vnc`, `agent` (`qga`), `snapshots`, `resize`, `hotplug` (`fdset`), `freeze`,
 //!   `control`, `metrics`, `migration` (`mirror`), `post_copy` (`oob_monitor`), `bridges`,
-//!   `affinity`: the optional capabilities.
+//!   `affinity`, `passthrough`: the optional capabilities.
 //! * [`doctor`]: checks whether this host can run guests.
 //!
 //! A guest is identified by boot id, pid and start time, and confirmed by `query-uuid` when its QMP
@@ -44,6 +44,7 @@ mod metrics;
 mod migration;
 mod mirror;
 mod oob_monitor;
+mod passthrough;
 mod platform;
 mod post_copy;
 mod probe;
@@ -179,6 +180,7 @@ struct Shared {
     /// `<data>/run`.
     runs: PathBuf,
     cgroups: Cgroups,
+    devices: passthrough::HostDevices,
     /// The host's network links; `None` without the privileges to use bridges.
     links: Option<Links>,
     /// The maximum file size of the file system that holds `runs`. See [`log`].
@@ -221,6 +223,7 @@ impl QemuHypervisor {
             no_io_uring: novacron_host::features::why_no_io_uring(),
             own_users: root && as_root.is_none(),
             cgroups: Cgroups::probe(),
+            devices: passthrough::HostDevices::new(&config),
             links: open_links()?,
             largest_file: log::largest_file(&runs),
             runs,
@@ -232,6 +235,7 @@ impl QemuHypervisor {
             guest_locks: Mutex::default(),
         });
         tokio::spawn(stop.clone().run_until_cancelled_owned(trim_logs(Arc::clone(&shared))));
+        shared.release_stale_devices().await;
         let bridges = shared.links.is_some().then_some(BRIDGES);
         let faults = post_copy::is_allowed() && (!shared.own_users || user::can_use_userfaultfd());
         let post_copy = faults.then_some(POST_COPY);
@@ -373,6 +377,7 @@ impl Hypervisor for QemuHypervisor {
         if self.shared.find(uid)?.is_some() {
             return Err(still_running(uid));
         }
+        self.shared.devices.release(uid, &[]).await;
         self.run_dir(uid).remove()?;
         let state_dir = VmStateDir::new(&self.shared.config.data_dir, uid);
         if state_dir.tpm_path().exists() {
@@ -448,6 +453,10 @@ impl Hypervisor for QemuHypervisor {
 
     fn bridges(&self) -> Option<&dyn Bridges> {
         self.shared.links.as_ref().map(|_| self as &dyn Bridges)
+    }
+
+    fn passthrough(&self) -> Option<&dyn novacron_driver::Passthrough> {
+        Some(self)
     }
 
     fn affinity(&self) -> Option<&dyn Affinity> {
@@ -586,6 +595,8 @@ impl Shared {
 async fn reap(shared: Arc<Shared>, guest: Arc<Guest>) {
     let uid = guest.handle.uid;
     let ended = guest.process.ended().await;
+    // Before the guest counts as gone, so that the devices are free for its next start.
+    shared.devices.release(uid, &[]).await;
     let output = qemu_output(&guest.run, shared.largest_file, 4096);
     lock(&shared.exit_reasons).insert(uid, failure::exit_reason(ended.as_deref(), &output));
     let mut guests = lock(&shared.guests);

@@ -41,7 +41,7 @@ const PENDING_SUFFIX: &str = " not yet";
 pub(super) enum Marker {
     /// The guest's file systems may be frozen.
     Frozen,
-    /// The guest's disks or their slots have changed since it started.
+    /// The guest's disks or PCI ports differ from those that a migration target would create.
     DisksChanged,
     /// The guest is paused permanently as the source of a post-copy.
     PostCopySource,

@@ -25,6 +25,8 @@ pub(super) struct Launch<'a> {
     pub cpus: Option<CpuSet>,
     /// Whether the process gets a private userfaultfd device.
     pub own_device: bool,
+    /// Whether the process may lock any amount of memory.
+    pub locks_memory: bool,
     /// Receives standard output and standard error.
     pub log: File,
     /// Sockets and taps, kept open under the same numbers.
@@ -47,9 +49,12 @@ impl Launch<'_> {
             .stdin(Stdio::null())
             .stdout(self.log.try_clone()?)
             .stderr(self.log);
-        // SAFETY: `enter` only makes system calls; it neither allocates nor takes locks, as
-        // required between fork and exec. Its descriptors stay open until `spawn` returns.
+        // SAFETY: both hooks only make system calls; they neither allocate nor take locks, as
+        // required between fork and exec. The descriptors stay open until `spawn` returns.
         unsafe {
+            if self.locks_memory {
+                command.pre_exec(|| super::passthrough::allow_locked_memory(None));
+            }
             command.pre_exec(move || enter(&sockets, cpus.as_ref(), own_device));
         }
         let child = command.spawn()?;

@@ -6,10 +6,12 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 
+use novacron_model::compute::host_device::DeviceBus;
 use novacron_model::{Error, Result};
 
+use super::command::host_devices::{ClaimedDevice, needs_extra_ports};
 use super::disk_io::DiskIo;
-use super::run_dir::{AGENT, QMP, RunDir, SERIAL, io_failed};
+use super::run_dir::{AGENT, Marker, QMP, RunDir, SERIAL, io_failed};
 use super::spawn::Launch;
 use super::vm_state::VmStateDir;
 use super::{
@@ -43,8 +45,15 @@ impl Shared {
         self.tuning_record(machine).write(&run)?;
         let machine = &self.supported(machine);
         let taps = self.taps(machine).await?;
-        let pid = self.launch(machine, &run, taps)?;
+        let user = self.own_users.then(|| user::uid_for(machine.uid));
+        let claimed = self.devices.claim(machine.uid, &machine.devices, user).await;
+        let launched = claimed.and_then(|devices| self.launch(machine, &run, taps, devices));
+        if launched.is_err() {
+            self.devices.release(machine.uid, &[]).await;
+        }
+        let pid = launched?;
         let Some(process) = self.process(machine.uid, pid)? else {
+            self.devices.release(machine.uid, &[]).await;
             return Err(self.start_failed(machine, &run));
         };
         let handle = handle_of(machine.uid, machine.epoch, &process);
@@ -78,13 +87,22 @@ impl Shared {
         }
     }
 
-    fn launch(&self, machine: &Machine, run: &RunDir, taps: BTreeMap<usize, Tap>) -> Result<u32> {
+    fn launch(
+        &self,
+        machine: &Machine,
+        run: &RunDir,
+        taps: BTreeMap<usize, Tap>,
+        host_devices: Vec<ClaimedDevice>,
+    ) -> Result<u32> {
         for drive in &machine.drives {
             // QEMU ignores the header's backing file: it is given the image explicitly, or none.
             qcow2::check_names((&drive.path, drive.format), true)?;
         }
         // Remove the markers of the previous process.
         run.unmark()?;
+        if needs_extra_ports(&machine.devices) {
+            run.mark(Marker::DisksChanged)?;
+        }
         let user = self.own_users.then(|| user::uid_for(machine.uid));
         let work_dir = run.create_work_dir(user)?;
         let own_device = machine.incoming
@@ -108,6 +126,7 @@ impl Shared {
             taps: &taps,
             backends: command::Backends {
                 no_json_netdev: self.features.no_json_netdev,
+                host_devices,
                 disks: machine
                     .drives
                     .iter()
@@ -135,6 +154,7 @@ impl Shared {
             arguments: &arguments,
             dir: &work_dir,
             own_device,
+            locks_memory: machine.devices.iter().any(|device| device.bus != DeviceBus::Usb),
             cpus: machine.affinity.as_ref().map(affinity::union_mask),
             log,
             sockets: sockets

@@ -5,6 +5,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::compute::cpu_set::CpuSet;
+use crate::compute::host_device::HostDevice;
 use crate::compute::vm::{Cpu, StopOptions};
 use crate::kind::{
     AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
@@ -323,6 +324,9 @@ pub struct NodeReport {
     /// NUMA cells, sorted by number.
     #[serde(default)]
     pub cells: Vec<Cell>,
+    /// PCI, USB and mediated devices.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<HostDevice>,
     pub hypervisors: Vec<HypervisorReport>,
     /// Human-readable warnings about this node, such as missing KVM, or no cgroups without root.
     #[serde(default)]

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::compute::host_device::{AssignedDevice, DeviceRequest};
 use crate::compute::profile::ProfileSpec;
 use crate::kind::{
     AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
@@ -228,6 +229,10 @@ pub struct VmSpec {
     #[serde(default)]
     #[schema(max_items = 4)]
     pub cdroms: Vec<Cdrom>,
+    /// Host devices to pass through, by device class.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 8)]
+    pub devices: Vec<DeviceRequest>,
     /// Boot order, as names of disks and CD-ROM drives. Unlisted devices follow: disks first, then
     /// CD-ROM drives, each in spec order.
     #[serde(default)]
@@ -277,6 +282,7 @@ impl Default for VmSpec {
             firmware: Firmware::default(),
             tpm: false,
             cdroms: Vec::new(),
+            devices: Vec::new(),
             boot: Vec::new(),
             groups: Vec::new(),
             on: None,
@@ -474,6 +480,9 @@ pub struct Placement {
     /// The memory is reserved from the node's huge pages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub huge_pages: bool,
+    /// The host devices that are reserved for this VM.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<AssignedDevice>,
 }
 
 impl Placement {

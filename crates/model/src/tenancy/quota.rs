@@ -125,6 +125,8 @@ pub enum QuotaResource {
     Cpus,
     /// Memory in bytes, including that of stopped VMs.
     Memory,
+    /// Host devices, including those of stopped VMs.
+    Devices,
     Volumes,
     /// Provisioned size of volumes, in bytes.
     Storage,
@@ -141,10 +143,11 @@ pub enum QuotaResource {
 }
 
 impl QuotaResource {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Vms,
         Self::Cpus,
         Self::Memory,
+        Self::Devices,
         Self::Volumes,
         Self::Storage,
         Self::Snapshots,
@@ -164,6 +167,7 @@ impl QuotaResource {
             Self::Vms => "vms",
             Self::Cpus => "cpus",
             Self::Memory => "memory",
+            Self::Devices => "devices",
             Self::Volumes => "volumes",
             Self::Storage => "storage",
             Self::Snapshots => "snapshots",

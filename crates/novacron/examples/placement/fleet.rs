@@ -68,6 +68,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
         cpus: size.cpus,
         cpu_model: "sim".to_owned(),
         huge_pages: novacron_model::Bytes(0),
+        devices: Vec::new(),
         memory: size.memory,
         cells: Vec::new(),
         hypervisors: vec![driver],

@@ -4,6 +4,7 @@ pub mod compatibility;
 pub mod install;
 pub mod interface;
 pub mod package;
+pub mod passthrough;
 pub mod previous;
 pub mod real_hosts;
 pub mod system_install;

@@ -4,6 +4,7 @@ import { Boot } from './Boot'
 import { Cdroms } from './Cdroms'
 import { Numa } from './Numa'
 import { Disks } from './Disks'
+import { HostDevices } from './HostDevices'
 import { Machine } from './Machine'
 import { Nics } from './Nics'
 import { Performance } from './Performance'
@@ -20,6 +21,7 @@ export function VmHardware({ vm }: { vm: Vm }) {
       <Disks vm={vm} />
       <Nics vm={vm} />
       <Cdroms vm={vm} />
+      <HostDevices vm={vm} />
       <Boot vm={vm} />
       <Restart vm={vm} />
     </div>

@@ -385,6 +385,7 @@ impl Actor {
                     | LiveChange::Cpus(_)
                     | LiveChange::Memory(_)
                     | LiveChange::Nics(_)
+                    | LiveChange::HostDevices(_)
             ))
         );
         // A halted guest may since have been started on, or migrated to, another node.

@@ -263,6 +263,7 @@ mod tests {
             platform: None,
             tuning: None,
             huge_pages: false,
+            devices: Vec::new(),
             memory: Bytes::mib(16),
             cells: Vec::new(),
             affinity: None,

@@ -42,6 +42,11 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
         LiveChange::Memory(_) => {
             hotplug.set_memory(live_handle(context)?, &machine_after(context, change)?).await
         }
+        LiveChange::HostDevices(_) => {
+            let passthrough = node.config.hypervisor.passthrough().ok_or_else(unsupported)?;
+            let devices = machine_after(context, change)?.devices;
+            passthrough.set_devices(live_handle(context)?, &devices).await
+        }
         LiveChange::Nics(nics) => {
             let before = context.runtime.hardware.as_ref().map_or(0, |it| it.nics.len());
             let machine = machine_after(context, change)?;

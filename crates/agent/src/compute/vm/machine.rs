@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use novacron_driver::{Boot, CdromDrive, Drive, Forward, NicPort, PRIVILEGED_PORTS};
 use novacron_driver::{HotplugSlots, Machine};
+use novacron_model::compute::host_device;
 use novacron_model::compute::vm::{Cdrom, Cpu, Disk, Hardware, Nic, PortForward, Runtime, VmSpec};
 use novacron_model::storage::image::ImageKind;
 use novacron_model::{Error, Image, Name, Network, Object, Result, Vm, Volume, network};
@@ -127,6 +128,7 @@ pub(super) fn without_storage(
         platform: None,
         tuning: vm.spec.tuning,
         huge_pages: placement.huge_pages,
+        devices: host_device::serving(&placement.devices, &vm.spec.devices),
         memory: vm.spec.memory,
         cells: affinity::cells(&node.config.host.cells, vm),
         affinity: affinity::for_new_guest(node, state, vm),

@@ -306,6 +306,7 @@ impl fmt::Display for Effect {
                 write!(f, "change to {} memory modules", dimms.len())
             }
             Self::Hotplug(LiveChange::Nics(nics)) => write!(f, "change to {} NICs", nics.len()),
+            Self::Hotplug(LiveChange::HostDevices(_)) => f.write_str("change host devices"),
             Self::CleanUp | Self::CleanUpSource => f.write_str("clean up local state"),
             Self::StartIncoming => f.write_str("wait for the guest from another node"),
             Self::MeasureMigration => f.write_str("measure dirty rate and link throughput"),

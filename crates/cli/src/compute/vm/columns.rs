@@ -28,6 +28,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Disks", disks),
     Column::detail("NICs", nics),
     Column::detail("CD-ROM", cdroms),
+    Column::detail("Host devices", crate::compute::device_class::of_vm),
     Column::detail("Preset", |vm| text(&vm.spec.preset)),
     Column::detail("Firmware", firmware),
     Column::detail("CPU model", hardware::cpu),

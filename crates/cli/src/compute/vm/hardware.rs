@@ -1,12 +1,13 @@
 //! Virtual hardware flags for `create`, `launch` and `set`, and the display of pending changes.
 
 use clap::{Args, ValueEnum};
+use novacron_model::compute::host_device::DeviceRequest;
 use novacron_model::compute::vm::Pending;
 use novacron_model::{Bytes, Object, Vm};
 use serde_json::{Value, json};
 
 use super::NOUN;
-use crate::args::{memory_size, put, whole_mib};
+use crate::args::{memory_size, put, typed, whole_mib};
 use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::Session;
@@ -35,6 +36,9 @@ pub struct HardwareArgs {
     /// Performance profile: balanced (the default), throughput, low-latency, dense or a custom one
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
+    /// Pass through host devices of a class (gpu, gpu:2); may be repeated
+    #[arg(long = "device", value_name = "CLASS[:COUNT]", value_parser = typed::<DeviceRequest>)]
+    pub devices: Vec<DeviceRequest>,
     /// Add a virtual TPM 2.0
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub tpm: Option<bool>,
@@ -122,6 +126,7 @@ impl HardwareArgs {
         put(spec, "max_memory", self.max_memory.map(whole_mib));
         put(spec, "profile", self.profile.as_deref());
         put(spec, "tpm", self.tpm);
+        put(spec, "devices", (!self.devices.is_empty()).then(|| json!(self.devices)));
         put(spec, "boot", Some(self.boot.as_slice()).filter(|boot| !boot.is_empty()));
         put(spec, "protected", self.protected);
         put(spec, "notes", self.notes.as_deref());

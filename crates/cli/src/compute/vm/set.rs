@@ -59,6 +59,9 @@ pub struct SetArgs {
     /// Eject the ISOs from all CD-ROM drives
     #[arg(long, conflicts_with = "isos", help_heading = "Machine")]
     eject: bool,
+    /// Remove all host devices
+    #[arg(long, conflicts_with = "devices", help_heading = "Machine")]
+    no_devices: bool,
     #[command(flatten)]
     placement: placement::PlacementArgs,
     /// Remove the zone and node label constraints
@@ -87,6 +90,9 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     let cloud_init = args.cloud_init.settings(Vec::new())?;
     let changes_cloud_init = cloud_init.is_some();
     put(&mut spec, "cloud_init", cloud_init);
+    if args.no_devices {
+        spec["devices"] = json!([]);
+    }
     if args.no_group {
         spec["groups"] = json!([]);
     }
@@ -121,7 +127,8 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
             spec["nics"] = resized_nics(current, args.remove_nic, &args.add_nics)?;
         }
     }
-    let resizes = nic_count || args.cpus.is_some() || args.memory.is_some();
+    let resizes =
+        nic_count || spec.get("devices").is_some() || args.cpus.is_some() || args.memory.is_some();
     let mut vm = set::patch(session, &NOUN, &args.name, &args.labels, spec).await?;
     if resizes {
         vm = wait_for_hotplug(session, &args.name, vm).await?;
@@ -157,8 +164,13 @@ fn is_resizing(vm: &Object<Vm>) -> bool {
     let Some(hardware) = &runtime.hardware else { return false };
     let is_open = |change: &LiveChange| {
         let mut refusals = runtime.refused.iter().filter(|it| it.generation >= vm.meta.generation);
-        matches!(change, LiveChange::Cpus(_) | LiveChange::Memory(_) | LiveChange::Nics(_))
-            && !refusals.any(|refused| refused.device == change.device())
+        matches!(
+            change,
+            LiveChange::Cpus(_)
+                | LiveChange::Memory(_)
+                | LiveChange::Nics(_)
+                | LiveChange::HostDevices(_)
+        ) && !refusals.any(|refused| refused.device == change.device())
     };
     matches!(runtime.state, VmState::Starting | VmState::Running | VmState::Paused)
         && hardware.live_changes(&vm.spec.hardware()).iter().any(is_open)

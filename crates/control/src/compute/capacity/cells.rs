@@ -9,6 +9,7 @@ use std::cmp::Reverse;
 use std::fmt;
 
 use novacron_model::cluster::node::{Cell, CellUse, NodeReport};
+use novacron_model::compute::host_device::AssignedDevice;
 use novacron_model::compute::vm::{CellShare, NumaPolicy, VmSpec};
 use novacron_model::{Bytes, CpuSet, MilliCpu, Node, Object};
 use novacron_store::Snapshot;
@@ -241,6 +242,29 @@ pub(crate) fn fit(
             even.map_or_else(|| fill_in_order(&by_free_capacity(capacities), request), Ok)
         }
     }
+}
+
+/// The allocation of a VM that fits in the cell of its first host device.
+pub(crate) fn fit_near(
+    capacities: &[CellCapacity],
+    request: &ResourceRequest,
+    devices: &[AssignedDevice],
+) -> Option<Vec<CellShare>> {
+    fit_in_cell(capacities, request, devices.iter().find_map(|device| device.cell)?)
+}
+
+/// The allocation of a VM in one given cell of several, if it fits there and its policy allows it.
+pub(crate) fn fit_in_cell(
+    capacities: &[CellCapacity],
+    request: &ResourceRequest,
+    cell: u32,
+) -> Option<Vec<CellShare>> {
+    if capacities.len() < 2 || request.numa == NumaPolicy::Interleave {
+        return None;
+    }
+    let only =
+        capacities.iter().find(|it| it.cell == cell && request.cpus <= it.max_vcpus(request))?;
+    split_evenly(std::slice::from_ref(only), request, 1).ok()
 }
 
 /// Chooses cells for a VM that already has an allocation. A running guest's memory cannot move to

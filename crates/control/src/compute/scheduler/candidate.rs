@@ -4,13 +4,14 @@
 //! through their [`RecordVersion`], counters in [`CandidateNode::refresh`]), and updated for
 //! tentative placements in [`CandidateNode::reserve`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use novacron_model::cluster::node::{Allocation, NodeState};
+use novacron_model::compute::host_device::AssignedDevice;
 use novacron_model::{Bytes, Kind, Member, MilliCpu, Name, Node, Object, key};
 use novacron_store::{Revision, Snapshot, object};
 
-use super::filter::numa;
+use super::filter::{devices, numa};
 use super::place::Assignment;
 use super::rejection::Rejection;
 use super::request::PlacementRequest;
@@ -30,6 +31,8 @@ pub(crate) struct CandidateNode {
     pub allocated: Allocation,
     /// Capacity and allocation of each NUMA cell.
     pub cells: Vec<CellCapacity>,
+    /// The addresses of the host devices that VMs have reserved.
+    pub reserved_devices: BTreeSet<String>,
     /// The version of the records that this was read from.
     version: RecordVersion,
 }
@@ -87,6 +90,7 @@ impl CandidateNode {
             capacity: capacity.unwrap_or(Capacity { cpu: MilliCpu(0), memory: Bytes(0) }),
             allocated: capacity::allocated(state, name),
             cells,
+            reserved_devices: capacity::devices::reserved(state, name),
             version,
         })
     }
@@ -99,6 +103,10 @@ impl CandidateNode {
         {
             *self = candidate;
             return true;
+        }
+        // Scores do not depend on devices, so this does not count as a change.
+        if !capacity::devices::of(&self.node).is_empty() {
+            self.reserved_devices = capacity::devices::reserved(state, self.name.as_str());
         }
         let allocated = capacity::allocated(state, self.name.as_str());
         let changed = std::mem::replace(&mut self.allocated, allocated) != allocated;
@@ -117,9 +125,12 @@ impl CandidateNode {
         self.allocated.cpu.0 += size.cpu.0;
         self.allocated.memory.0 += size.memory.0;
         self.allocated.vms += 1;
+        let devices = devices::assigned(self, request).unwrap_or_default();
         if let Ok(shares) = numa::shares(self, request) {
             cells::reserve_cells(&mut self.cells, &shares);
         }
+        let addresses = devices.iter().flat_map(AssignedDevice::addresses);
+        self.reserved_devices.extend(addresses.map(str::to_owned));
     }
 
     /// Undoes a reservation. Only for simulations, whose nodes have no NUMA cells.
@@ -145,7 +156,8 @@ impl CandidateNode {
     pub fn assignment(&self, request: &PlacementRequest<'_>) -> Option<Assignment> {
         let (size, cells) = (self.size(request), numa::shares(self, request).ok()?);
         let huge_pages = self.grants_huge_pages(request);
-        let share = VmAllocation { cpu: size.cpu, memory: size.memory, cells, huge_pages };
+        let devices = devices::assigned(self, request).ok()?;
+        let share = VmAllocation { cpu: size.cpu, memory: size.memory, cells, huge_pages, devices };
         Some(Assignment { node: self.node.clone(), share })
     }
 

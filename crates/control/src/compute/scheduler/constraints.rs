@@ -10,6 +10,7 @@ use novacron_model::{Bytes, Image, Name, Network, Object, Pool, Project, Result,
 use novacron_store::{Snapshot, object};
 
 use crate::admission::ProjectRef;
+use crate::compute::capacity::devices::DeviceNeed;
 use crate::compute::group::{self, GroupMembers};
 use crate::compute::migration;
 use crate::events::display_ref;
@@ -38,6 +39,7 @@ pub(crate) struct PlacementConstraints {
     pub(super) features: Vec<&'static str>,
     pub(super) on: Option<VmNodeSelector>,
     pub(super) groups: Vec<GroupMembers>,
+    pub(super) devices: Vec<DeviceNeed>,
     /// The project's placement policy.
     pub(super) policy: PlacementPolicy,
     /// Excluded nodes, each with the reason.
@@ -116,6 +118,7 @@ pub(crate) fn placement_constraints(
     let mut constraints = PlacementConstraints {
         features: required_features(&vm.spec),
         on: vm.spec.on.clone(),
+        devices: crate::compute::vm::devices::needs(state, &vm.spec)?,
         groups: group::members_by_group(state, project_ref, vm)?,
         policy: project.spec.placement,
         excluded_nodes: nodes_pending_cleanup(vm),

@@ -1,6 +1,7 @@
 //! Filters decide where a VM can run. Each checks one condition and returns why a node fails it.
 
 pub(super) mod capacity;
+pub(super) mod devices;
 pub(super) mod groups;
 pub(super) mod machine;
 pub(super) mod networks;
@@ -15,7 +16,7 @@ use super::request::PlacementRequest;
 type Filter = for<'a> fn(&'a CandidateNode, &'a PlacementRequest<'a>) -> Result<(), Rejection<'a>>;
 
 /// Ordered by usefulness to the user: if a VM's disks are elsewhere, no other reason matters.
-static FILTERS: [Filter; 12] = [
+static FILTERS: [Filter; 13] = [
     not_excluded,
     storage::local_disks,
     schedulable,
@@ -25,6 +26,7 @@ static FILTERS: [Filter; 12] = [
     networks::check,
     node_selector::check,
     groups::check,
+    devices::check,
     capacity::memory,
     capacity::cpus,
     numa::check,

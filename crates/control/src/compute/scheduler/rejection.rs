@@ -39,6 +39,8 @@ pub(crate) enum Rejection<'a> {
     Memory(Bytes),
     Cpus(u32),
     Cells(NumaMisfit),
+    /// (device class, requested count)
+    Devices(&'a str, u32),
 }
 
 impl fmt::Display for Rejection<'_> {
@@ -74,6 +76,10 @@ impl fmt::Display for Rejection<'_> {
             Self::Memory(requested) => write!(f, "it has less than {requested} of memory left"),
             Self::Cpus(requested) => write!(f, "it has less than {requested} CPUs left"),
             Self::Cells(misfit) => misfit.fmt(f),
+            Self::Devices(class, 1) => write!(f, "it has no free device of class \"{class}\""),
+            Self::Devices(class, count) => {
+                write!(f, "it has fewer than {count} free devices of class \"{class}\"")
+            }
         }
     }
 }

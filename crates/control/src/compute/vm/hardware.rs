@@ -93,6 +93,7 @@ pub(super) fn rows(
         let group = reference::group(state, txn, project, name, &format!("spec.groups[{n}]"))?;
         add_row(&mut rows, row(index::GROUP, &group.meta.uid));
     }
+    rows.extend(super::devices::rows(state, txn, spec)?);
     let nics = spec.nics.get_or_insert_default();
     for row in ports::resolve_ports(state, txn, project, nics, vm_key)? {
         add_row(&mut rows, row);
@@ -100,8 +101,8 @@ pub(super) fn rows(
     Ok(rows)
 }
 
-/// The new index rows, if the NICs, CD-ROMs or groups have changed. A running guest holds its old
-/// ports and networks until it stops, so their rows are kept too.
+/// The new index rows, if the NICs, CD-ROMs, groups or host devices have changed. A running guest
+/// holds its old ports and networks until it stops, so their rows are kept too.
 pub(super) fn changed_rows(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -110,7 +111,7 @@ pub(super) fn changed_rows(
     new: &mut Object<Vm>,
 ) -> Result<Option<Vec<Row>>> {
     let named = |spec: &VmSpec| (spec.nics.clone(), spec.cdroms.clone(), spec.groups.clone());
-    if named(&old.spec) == named(&new.spec) {
+    if named(&old.spec) == named(&new.spec) && old.spec.devices == new.spec.devices {
         return Ok(None);
     }
     let vm_key = key::object::<Vm>(Some(project.uid), old.name());
@@ -155,6 +156,11 @@ pub(super) fn resolve_hardware(
     vm_key: &str,
     vm: &Object<Vm>,
 ) -> Result<Option<Txn>> {
+    if guest_matches(vm, |actual, wanted| actual.devices == wanted.devices)
+        && let Some(txn) = super::devices::release_unused(state, vm_key, vm)?
+    {
+        return Ok(Some(txn));
+    }
     if !guest_matches(vm, |actual, wanted| actual.nics == wanted.nics) {
         return Ok(None);
     }

@@ -49,6 +49,9 @@ pub fn migrate(
     backup::require_no_running_backup(request.state, &mut no_backup, vm)?;
     backup::restore::check_disks_complete(request.state, &project, vm)?;
     let live = is_moved_live(request.state, vm)?;
+    if live {
+        super::devices::check_can_migrate_live(vm)?;
+    }
     let mut constraints =
         scheduler::migration_constraints(request.state, &project, vm, body.pool.as_ref())?;
     storage_migration::check_pool(request.state, vm, &constraints, body.pool.as_ref())?;
@@ -322,6 +325,7 @@ fn start_migration(
         memory: share.memory,
         cells: share.cells.clone(),
         huge_pages: share.huge_pages,
+        devices: share.devices.clone(),
         still: !live,
         disks,
         pool: body.pool.clone(),

@@ -48,7 +48,9 @@ fn update_spec(
     if let Some(cloud_init) = &mut new.spec.cloud_init {
         check::cloud_init(request, cloud_init, old.spec.cloud_init.as_ref())?;
     }
-    if ResourceRequest::of(&old.spec) != ResourceRequest::of(&new.spec) {
+    if ResourceRequest::of(&old.spec) != ResourceRequest::of(&new.spec)
+        || old.spec.devices != new.spec.devices
+    {
         check::size(request.state, &new.spec)?;
         check_quota_shrink(request, old, &new.spec)?;
         resize(request, &mut txn, &project, old, &new)?;
@@ -78,8 +80,12 @@ fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
 /// in use.
 fn check_quota_shrink(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
     let (cpus, memory) = hardware::size_in_use(old).unwrap_or((old.spec.cpus, old.spec.memory));
-    let shrinks =
-        [(QuotaResource::Cpus, new.cpus < cpus), (QuotaResource::Memory, new.memory < memory)];
+    let count = |spec: &VmSpec| spec.devices.iter().map(|it| u64::from(it.count)).sum::<u64>();
+    let shrinks = [
+        (QuotaResource::Cpus, new.cpus < cpus),
+        (QuotaResource::Memory, new.memory < memory),
+        (QuotaResource::Devices, count(new) < count(&old.spec)),
+    ];
     for (resource, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
         if quota::is_limited(request.state, old, resource) {
             let message =
@@ -122,11 +128,12 @@ fn resize(
         return Err(capacity::exhausted(&format!("cpu/{name}")).at("spec.cpus"));
     }
     let share = capacity::reallocate(request.state, &node, &resources, placement, is_live(old));
-    let share = share.map_err(|misfit| {
+    let mut share = share.map_err(|misfit| {
         let error = capacity::numa_misfit_error(name.as_str(), misfit);
         let hint = "a running VM can grow only within its NUMA cells; stop it first";
         if is_live(old) { error.hint(hint) } else { error }
     })?;
+    share.devices = super::devices::reserve(request.state, &node, placement, &new.spec)?;
     if !capacity::fits_page_size(request.state, &node, placement, &share) {
         return Err(capacity::exhausted(&format!("memory/{name}")).at("spec.memory"));
     }

@@ -18,6 +18,7 @@ fn machine() -> Machine {
         platform: None,
         tuning: None,
         huge_pages: false,
+        devices: Vec::new(),
         memory: Bytes::mib(512),
         cells: Vec::new(),
         affinity: None,

@@ -94,6 +94,7 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         platform: Platform::common(&capabilities.machine_types, pvpanic_pci, &[]),
         tuning: Some(ProfileSpec::default()),
         huge_pages: false,
+        devices: Vec::new(),
         memory: Bytes::mib(32),
         cells: Vec::new(),
         affinity: None,

@@ -62,6 +62,7 @@ impl Qemu {
             platform: None,
             tuning: None,
             huge_pages: false,
+            devices: Vec::new(),
             memory: Bytes::mib(64),
             cells: Vec::new(),
             affinity: None,

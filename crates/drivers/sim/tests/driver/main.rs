@@ -40,6 +40,7 @@ impl Fixture for Sim {
             platform: None,
             tuning: None,
             huge_pages: false,
+            devices: Vec::new(),
             memory: Bytes::mib(64),
             cells: Vec::new(),
             affinity: None,

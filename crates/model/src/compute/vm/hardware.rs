@@ -11,6 +11,7 @@ use super::device::{Disk, Nic};
 use super::layout::{self, Layout};
 use super::platform::Platform;
 use super::{LiveChange, Runtime, VmSpec, VmState};
+use crate::compute::host_device::DeviceRequest;
 use crate::compute::profile::ProfileSpec;
 use crate::name::Name;
 use crate::units::Bytes;
@@ -114,6 +115,8 @@ pub struct Hardware {
     pub cdroms: Vec<Cdrom>,
     #[serde(default)]
     pub nics: Vec<Nic>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<DeviceRequest>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_cpus: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -152,6 +155,7 @@ impl VmSpec {
             disks: self.disks.clone(),
             cdroms: self.cdroms.clone(),
             nics: self.nics.clone().unwrap_or_default(),
+            devices: self.devices.clone(),
             max_cpus: self.max_cpus,
             max_memory: self.max_memory,
             layout: None,
@@ -172,6 +176,7 @@ impl VmSpec {
         let exists = |name: &&String| drives.contains(&name.as_str());
         self.boot = running.boot.iter().filter(exists).cloned().collect();
         self.nics = Some(running.nics.clone());
+        self.devices.clone_from(&running.devices);
     }
 }
 
@@ -277,8 +282,17 @@ impl Hardware {
         let drive = "CD-ROM drive";
         all.extend(devices("cdroms", drive, &self.cdroms, &wanted.cdroms, |cdrom| &cdrom.name));
         all.extend(nics(&self.nics, &wanted.nics));
+        all.extend(host_devices(&self.devices, &wanted.devices));
         all
     }
+}
+
+fn host_devices(current: &[DeviceRequest], wants: &[DeviceRequest]) -> Option<Difference> {
+    (current != wants).then(|| Difference {
+        field: "devices",
+        device: Some(layout::HOST_DEVICES.to_owned()),
+        text: "host devices changed".to_owned(),
+    })
 }
 
 fn nics(current: &[Nic], wants: &[Nic]) -> Option<Difference> {

@@ -28,6 +28,8 @@ pub const CPUS: &str = "CPUs";
 pub const MEMORY: &str = "RAM";
 /// The same for the number of NICs.
 pub const NICS: &str = "NICs";
+/// The same for host devices.
+pub const HOST_DEVICES: &str = "host devices";
 
 /// Where the hot-pluggable devices of a running guest are.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -46,7 +48,8 @@ pub struct Layout {
     /// The slot of each disk, including one that is being attached.
     #[serde(default)]
     pub disks: Vec<DiskSlot>,
-    /// `CPUs`, `RAM` or `NICs` while a change to them was started and is not known to be complete.
+    /// `CPUs`, `RAM`, `NICs` or `host devices` while a change to them was started and is not known
+    /// to be complete.
     #[serde(default)]
     pub changing: Vec<String>,
 }
@@ -96,7 +99,10 @@ impl Layout {
     pub fn begin(&mut self, change: &LiveChange) {
         match change {
             LiveChange::Attach(disk) => self.reserve_slot(disk.name.as_str()),
-            LiveChange::Cpus(_) | LiveChange::Memory(_) | LiveChange::Nics(_) => {
+            LiveChange::Cpus(_)
+            | LiveChange::Memory(_)
+            | LiveChange::Nics(_)
+            | LiveChange::HostDevices(_) => {
                 if !self.changing.contains(&change.device()) {
                     self.changing.push(change.device());
                 }
@@ -163,8 +169,14 @@ impl Hardware {
             count if kept && count > wanted.nics.len() => Some(self.nics[..count - 1].to_vec()),
             _ => undo(NICS).then(|| self.nics.clone()),
         };
-        let steps =
-            [cpus.map(LiveChange::Cpus), dimms.map(LiveChange::Memory), nics.map(LiveChange::Nics)];
+        let devices = (self.devices != wanted.devices || undo(HOST_DEVICES))
+            .then(|| LiveChange::HostDevices(wanted.devices.clone()));
+        let steps = [
+            cpus.map(LiveChange::Cpus),
+            dimms.map(LiveChange::Memory),
+            nics.map(LiveChange::Nics),
+            devices,
+        ];
         steps.into_iter().flatten().collect()
     }
 

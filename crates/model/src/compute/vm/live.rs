@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 use super::device::{Disk, Nic, PortForward};
 use super::hardware::{Cdrom, Hardware};
 use super::layout;
+use crate::compute::host_device::DeviceRequest;
 use crate::units::Bytes;
 
 /// One change to a running guest.
@@ -30,6 +31,8 @@ pub enum LiveChange {
     Memory(Vec<Bytes>),
     /// The new list of NICs; it differs from the old one only at its end.
     Nics(Vec<Nic>),
+    /// The new requests for host devices.
+    HostDevices(Vec<DeviceRequest>),
 }
 
 impl LiveChange {
@@ -41,6 +44,7 @@ impl LiveChange {
             Self::Cpus(_) => layout::CPUS.to_owned(),
             Self::Memory(_) => layout::MEMORY.to_owned(),
             Self::Nics(_) => layout::NICS.to_owned(),
+            Self::HostDevices(_) => layout::HOST_DEVICES.to_owned(),
             Self::Ports { nic, .. } => nic_device(*nic),
         }
     }
@@ -150,6 +154,7 @@ impl Hardware {
         match change {
             LiveChange::Cpus(cpus) => self.cpus = *cpus,
             LiveChange::Nics(nics) => self.nics.clone_from(nics),
+            LiveChange::HostDevices(devices) => self.devices.clone_from(devices),
             LiveChange::Detach(disk) => {
                 self.disks.retain(|old| !same_disk(old, disk));
                 self.boot.retain(|name| name != disk.name.as_str());

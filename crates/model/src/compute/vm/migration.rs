@@ -15,6 +15,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::numa::CellShare;
+use crate::compute::host_device::AssignedDevice;
 use crate::error::Error;
 use crate::name::Name;
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
@@ -75,6 +76,9 @@ pub struct Migration {
     /// The memory is reserved from the target's huge pages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub huge_pages: bool,
+    /// The host devices that are reserved on the target, for a stopped VM.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<AssignedDevice>,
     /// Offline migration: no guest is running, so only disks are copied.
     #[serde(default)]
     pub still: bool,

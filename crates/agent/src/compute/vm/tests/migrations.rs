@@ -33,6 +33,7 @@ fn on_source(step: MigrationStep) -> Fixture {
         memory: Bytes::mib(64),
         cells: Vec::new(),
         huge_pages: false,
+        devices: Vec::new(),
         still: false,
         disks: Vec::new(),
         pool: None,

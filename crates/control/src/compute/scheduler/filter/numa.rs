@@ -3,7 +3,7 @@
 use novacron_model::compute::vm::CellShare;
 
 use super::{CandidateNode, PlacementRequest, Rejection};
-use crate::compute::capacity::cells::{self, NumaMisfit};
+use crate::compute::capacity::cells::{self, CellCapacity, NumaMisfit};
 
 /// Passes if the node as a whole is too small, because the capacity filter reports that.
 pub(super) fn check<'a>(
@@ -23,10 +23,15 @@ pub(in crate::compute::scheduler) fn shares(
     request: &PlacementRequest<'_>,
 ) -> Result<Vec<CellShare>, NumaMisfit> {
     let is_current = request.current.as_ref().is_some_and(|(name, _)| **name == candidate.name);
+    let devices = super::devices::assigned(candidate, request).unwrap_or_default();
+    let fit = |capacities: &[CellCapacity]| {
+        let near = cells::fit_near(capacities, &request.size, &devices);
+        near.map_or_else(|| cells::fit(capacities, &request.size), Ok)
+    };
     if !is_current || request.current_cells.is_empty() {
-        return cells::fit(&candidate.cells, &request.size);
+        return fit(&candidate.cells);
     }
     let mut cells = candidate.cells.clone();
     cells::release_cells(&mut cells, request.current_cells);
-    cells::fit(&cells, &request.size)
+    fit(&cells)
 }

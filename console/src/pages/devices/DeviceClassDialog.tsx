@@ -1,0 +1,38 @@
+// The form for a new or a changed device class.
+import { useState } from 'react'
+import { cacheObject } from '../../api/cache'
+import { request } from '../../api/client'
+import { listPath, objectPath } from '../../api/kinds'
+import type { DeviceClass } from '../../api/types'
+import { TextField } from '../../components/Field'
+import { errorAt, FormDialog } from '../../components/FormDialog'
+
+function save(name: string, match: string[], existing?: DeviceClass): Promise<DeviceClass> {
+  if (!existing) return request('POST', listPath('device-class', ''), { body: { meta: { name }, spec: { match } } })
+  const headers = { 'if-match': `"${existing.meta.revision}"` }
+  return request('PATCH', objectPath('device-class', '', name), { body: { spec: { match } }, headers })
+}
+
+export function DeviceClassDialog({ existing, onClose }: { existing?: DeviceClass; onClose: () => void }) {
+  const [name, setName] = useState(existing?.meta.name ?? '')
+  const [patterns, setPatterns] = useState(existing?.spec.match.join(', ') ?? '')
+  const submit = async (): Promise<void> => {
+    cacheObject('device-class', await save(name, patterns.split(/[\s,]+/).filter(Boolean), existing))
+  }
+  return (
+    <FormDialog
+      title={existing ? `Edit device class ${name}` : 'Create a device class'} submit={existing ? 'Save' : 'Create'}
+      onSubmit={submit} onClose={onClose} disabled={!name || !patterns.trim()}
+    >
+      {(problem) => (
+        <>
+          {!existing && <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />}
+          <TextField
+            label="Match" value={patterns} placeholder="10de:2236" error={errorAt(problem, 'spec.match')} onChange={(event) => setPatterns(event.target.value)}
+            hint="PCI IDs or addresses, usb:VENDOR:PRODUCT or mdev:TYPE. A node’s Hardware tab lists its devices."
+          />
+        </>
+      )}
+    </FormDialog>
+  )
+}

@@ -1,0 +1,36 @@
+// The host devices that are passed through to a VM.
+import { useList } from '../../../api/queries'
+import type { Vm } from '../../../api/types'
+import { errorAt } from '../../../components/FormDialog'
+import { DeviceCounts, requestsOf, type Counts } from '../../devices/DeviceCounts'
+import { Section } from './Section'
+
+interface DevicesForm {
+  counts: Counts
+}
+
+/** The API omits an empty list. */
+function formOf({ spec }: { spec: Partial<Vm['spec']> }): DevicesForm {
+  return { counts: Object.fromEntries((spec.devices ?? []).map((request) => [request.class, String(request.count)])) }
+}
+
+export function HostDevices({ vm }: { vm: Vm }) {
+  const classes = useList('device-class', '').data?.items ?? []
+  const assigned = vm.status.placement?.devices ?? []
+  if (classes.length === 0) return null
+  return (
+    <Section<DevicesForm>
+      title="Host devices" vm={vm} begin={formOf} read={({ counts }) => ({ spec: { devices: requestsOf(counts) } })}
+      fields={({ form, set, problem }) => <DeviceCounts counts={form.counts} error={errorAt(problem, 'spec.devices')} onChange={(counts) => set({ counts })} />}
+    >
+      {assigned.length === 0 && <p className="text-dim">None assigned.</p>}
+      <ul className="space-y-1">
+        {assigned.map((device) => (
+          <li key={device.address}>
+            {device.class} <span className="font-mono text-[13px] text-dim">{device.address} ({device.id})</span>
+          </li>
+        ))}
+      </ul>
+    </Section>
+  )
+}

@@ -1,0 +1,110 @@
+//! The host devices of a VM: validation of its requests, and changes to its reservation.
+//!
+//! A device is reserved before the guest gets it, and released only after the guest has let go of it.
+
+use novacron_model::compute::host_device::{
+    self, AssignedDevice, DEVICES_MAX, DeviceRequest, USB_DEVICES_MAX,
+};
+use novacron_model::compute::vm::{Placement, VmSpec};
+use novacron_model::{Code, DeviceClass, Error, Node, Object, Result, Vm, key};
+use novacron_store::{Snapshot, Txn, object};
+
+use super::PLACEMENT;
+use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record};
+use crate::compute::capacity::devices::{self, DeviceNeed};
+use crate::compute::capacity::{self, VmAllocation};
+use crate::compute::scheduler;
+use crate::index::{self, Row, row};
+use crate::reference;
+
+/// Validates the requests and returns the index rows that block the deletion of their classes.
+pub(super) fn rows(state: &Snapshot, txn: &mut Txn, spec: &VmSpec) -> Result<Vec<Row>> {
+    let (mut rows, mut total, mut usb) = (Vec::new(), 0_u32, 0_u32);
+    for (n, DeviceRequest { class, count }) in spec.devices.iter().enumerate() {
+        let field = format!("spec.devices[{n}]");
+        let found = reference::find::<DeviceClass>(state, txn, None, class.as_str(), &field)?;
+        let class_row = row(index::DEVICE_CLASS, &found.meta.uid);
+        if rows.contains(&class_row) {
+            return Err(Error::invalid(field, format!("device class \"{class}\" is named twice"))
+                .hint(format!("give it a count, such as {class}:2")));
+        }
+        total = total.saturating_add(*count);
+        if *count == 0 || total > DEVICES_MAX {
+            let message = format!("a VM can request between 1 and {DEVICES_MAX} host devices");
+            return Err(Error::invalid(field, message));
+        }
+        usb += if found.spec.is_usb() { *count } else { 0 };
+        if usb > USB_DEVICES_MAX {
+            let message = format!("a VM has at most {USB_DEVICES_MAX} USB devices");
+            return Err(Error::invalid(field, message));
+        }
+        rows.push(class_row);
+    }
+    Ok(rows)
+}
+
+/// The requests of a spec, with their classes.
+pub(crate) fn needs(state: &Snapshot, spec: &VmSpec) -> Result<Vec<DeviceNeed>> {
+    let need = |DeviceRequest { class: name, count }: &DeviceRequest| {
+        let class = object::expect::<DeviceClass>(state, None, name.as_str())?;
+        Ok(DeviceNeed { name: name.clone(), class, count: *count })
+    };
+    spec.devices.iter().map(need).collect()
+}
+
+/// The devices of a placed VM, plus those that its new spec adds.
+pub(super) fn reserve(
+    state: &Snapshot,
+    node: &Object<Node>,
+    placement: &Placement,
+    spec: &VmSpec,
+) -> Result<Vec<AssignedDevice>> {
+    // Reports the errors of an invalid request.
+    rows(state, &mut Txn::new(), spec)?;
+    let (needs, reserved) = (needs(state, spec)?, devices::reserved(state, node.name()));
+    let choose = |cell| devices::choose(node, &reserved, &placement.devices, &needs, cell);
+    let local = placement.cells.iter().find_map(|share| choose(Some(share.cell)).ok());
+    local.map_or_else(|| choose(None), Ok).map_err(|need| {
+        let (node, class) = (node.name(), &need.name);
+        let message = format!("node \"{node}\" has too few free devices of class \"{class}\"");
+        Error::new(Code::Exhausted, message)
+            .at("spec.devices")
+            .hint(format!("`novacron node show {node}` lists its devices"))
+    })
+}
+
+/// Releases the devices that the spec no longer requests. The guest must not have them.
+pub(super) fn release_unused(
+    state: &Snapshot,
+    vm_key: &str,
+    vm: &Object<Vm>,
+) -> Result<Option<Txn>> {
+    let Some(placement) = &vm.status.placement else { return Ok(None) };
+    let devices = host_device::serving(&placement.devices, &vm.spec.devices);
+    let Some(name) = placement.node.as_ref().filter(|_| devices != placement.devices) else {
+        return Ok(None);
+    };
+    let Some(node) = object::get::<Node>(state, None, name.as_str())? else { return Ok(None) };
+    let share = VmAllocation { devices, ..VmAllocation::of(placement) };
+    let counters = capacity::resize(&node, placement, &share);
+    let mut txn = Txn { frees: true, counters, ..Txn::new() };
+    require_unchanged(&mut txn, Some(ProjectRef::of(state, vm)?.uid), vm);
+    require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
+    require_unchanged_record(&mut txn, state, &key::section(vm_key, "runtime"));
+    let mut placement = placement.clone();
+    share.write(&mut placement);
+    let rows = scheduler::placement_rows(state, vm_key);
+    object::put_section(&mut txn, state, vm_key, PLACEMENT, &placement, rows)?;
+    Ok(Some(txn))
+}
+
+/// Refuses the live migration of a guest that has a host device or is about to get one.
+pub(super) fn check_can_migrate_live(vm: &Object<Vm>) -> Result<()> {
+    if vm.status.placement.as_ref().is_none_or(|placement| placement.devices.is_empty()) {
+        return Ok(());
+    }
+    let name = vm.name();
+    let message = format!("VM \"{name}\" has host devices and cannot migrate while it runs");
+    Err(Error::conflict(message)
+        .hint(format!("stop it, or unplug them with `novacron set {name} --no-devices`")))
+}
