@@ -162,7 +162,7 @@ impl AgentHandle {
     /// The files of a ready image in one of this node's pools, for another node.
     pub async fn send_image(&self, pool: &str, image: Uuid) -> Result<ByteStream> {
         let state = self.node.store.snapshot();
-        self.node.pool(&state, pool).await?.send_image(image).await
+        self.node.pool(&state, pool).await?.require_images()?.send_image(image).await
     }
 
     /// The number of objects that have an actor. Idle VMs have none.

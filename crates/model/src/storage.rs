@@ -2,6 +2,7 @@
 
 pub mod catalogue;
 pub mod checksum;
+pub mod disk_source;
 pub mod image;
 pub mod pool;
 pub mod snapshot;

@@ -3,7 +3,13 @@
 
 use std::path::Path;
 
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Code, Error, Result};
+use serde_json::{Value, json};
+
+/// How long requests wait for an NBD server that has exited to be started again.
+const NBD_RECONNECT_SECONDS: u32 = 60;
 
 /// The options for a disk and its backing image, if it has one.
 pub fn options(disk: (&Path, DiskFormat), image: Option<(&Path, DiskFormat)>) -> String {
@@ -23,6 +29,58 @@ pub fn file_options(path: &Path, driver: &str) -> String {
     format!("driver={driver},file.driver=file,file.filename={}", doubled_commas(path))
 }
 
+/// The options of QEMU's protocol node for a source.
+///
+/// An NBD socket is named without its directory, whose path may be too long for a socket address.
+/// The process must have the socket in its working directory.
+pub fn protocol_node(source: &DiskSource) -> Result<Value> {
+    Ok(match source {
+        DiskSource::File(path) => json!({"driver": "file", "filename": utf8(path)?}),
+        DiskSource::Block(path) => json!({"driver": "host_device", "filename": utf8(path)?}),
+        DiskSource::Rbd(rbd) => json!({
+            "driver": "rbd", "pool": rbd.pool, "image": rbd.image, "conf": utf8(&rbd.config)?,
+            "user": rbd.user,
+        }),
+        DiskSource::Nbd(socket) => {
+            let name = utf8(socket.file_name().map_or(socket.as_path(), Path::new))?;
+            let server = json!({"type": "unix", "path": name});
+            json!({"driver": "nbd", "server": server, "reconnect-delay": NBD_RECONNECT_SECONDS})
+        }
+    })
+}
+
+/// Like [`options`], for layers in any source.
+pub fn source_options(
+    disk: (&DiskSource, DiskFormat),
+    backing: Option<(&DiskSource, DiskFormat)>,
+) -> Result<String> {
+    let mut options = Vec::new();
+    for (prefix, layer) in [("", Some(disk)), ("backing.", backing)] {
+        let Some((source, format)) = layer else { continue };
+        let node = json!({"driver": format.as_str(), "file": protocol_node(source)?});
+        flatten(prefix, &node, &mut options);
+    }
+    Ok(options.join(","))
+}
+
+fn flatten(prefix: &str, node: &Value, options: &mut Vec<String>) {
+    for (key, value) in node.as_object().into_iter().flatten() {
+        match value {
+            Value::Object(_) => flatten(&format!("{prefix}{key}."), value, options),
+            Value::String(text) => {
+                options.push(format!("{prefix}{key}={}", text.replace(',', ",,")));
+            }
+            other => options.push(format!("{prefix}{key}={other}")),
+        }
+    }
+}
+
+fn utf8(path: &Path) -> Result<&str> {
+    path.to_str().ok_or_else(|| {
+        Error::new(Code::Invalid, format!("the path {} is not valid UTF-8", path.display()))
+    })
+}
+
 fn doubled_commas(path: &Path) -> String {
     path.to_string_lossy().replace(',', ",,")
 }
@@ -32,6 +90,22 @@ mod tests {
     use novacron_model::storage::volume::DiskFormat::{Qcow2, Raw};
 
     use super::*;
+
+    #[test]
+    fn sources_become_dotted_options() {
+        let (disk, backup) =
+            (DiskSource::Block("/dev/vg/a,b".into()), DiskSource::Nbd("/data/nbd/x.sock".into()));
+        let options = source_options((&disk, Qcow2), Some((&backup, Raw))).unwrap();
+        for option in [
+            "file.driver=host_device",
+            "file.filename=/dev/vg/a,,b",
+            "backing.driver=raw",
+            "backing.file.server.path=x.sock",
+            "backing.file.reconnect-delay=60",
+        ] {
+            assert!(options.contains(option), "{options}");
+        }
+    }
 
     #[test]
     fn every_layer_has_its_format() {

@@ -55,7 +55,7 @@ pub(super) struct Bitmaps<'a> {
 impl Bitmaps<'_> {
     /// The disk's own bitmaps, newest first, and whether each is consistent.
     async fn list(&self, disk: &SourceDisk) -> Result<Vec<(BitmapName, bool)>> {
-        let all = self.driver.bitmaps(self.handle, &disk.file).await?;
+        let all = self.driver.bitmaps(self.handle, &disk.layers).await?;
         let mut own: Vec<_> = all
             .iter()
             .filter_map(|it| Some((BitmapName::parse(&it.name)?, it.consistent)))
@@ -73,7 +73,7 @@ impl Bitmaps<'_> {
         if backup.spec.rescan {
             return Ok(Base::Rescan("a rescan was requested"));
         }
-        let mut reason = match disk.file.format {
+        let mut reason = match disk.layers.format {
             DiskFormat::Raw => "a raw disk keeps its dirty bitmap only while its guest runs",
             DiskFormat::Qcow2 => {
                 "the disk has no dirty bitmap: it is new, was rolled back, or its guest crashed"
@@ -112,7 +112,7 @@ impl Bitmaps<'_> {
                 others > OTHERS_MAX || !is_consistent
             };
             if is_obsolete {
-                self.driver.remove_bitmap(self.handle, &disk.file, &name.encode()).await?;
+                self.driver.remove_bitmap(self.handle, &disk.layers, &name.encode()).await?;
             }
         }
         Ok(())

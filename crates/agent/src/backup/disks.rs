@@ -6,7 +6,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use novacron_backup::nbd::NbdClient;
 use novacron_backup::{BlockSource, DiskInput, Incremental};
-use novacron_driver::backup::{DiskFile, NbdExport};
+use novacron_driver::backup::{DiskLayers, NbdExport};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Error, Name, Object, Result, Vm, Volume};
 use novacron_store::{Key, Snapshot};
 use uuid::Uuid;
@@ -20,7 +21,7 @@ pub(super) struct SourceDisk {
     pub name: Name,
     pub vm_uid: Uuid,
     pub volume: Object<Volume>,
-    pub file: DiskFile,
+    pub layers: DiskLayers,
 }
 
 pub(super) async fn of_vm(
@@ -36,23 +37,24 @@ pub(super) async fn of_vm(
         if !is_ready || status.unfinished_restore().is_some() {
             return Err(Error::conflict(format!("volume \"{}\" is not ready", volume.name())));
         }
-        let file = file_of(node, state, key, &volume).await?;
-        disks.push(SourceDisk { name: disk.name.clone(), vm_uid: vm.meta.uid, volume, file });
+        let layers = layers_of(node, state, key, &volume).await?;
+        disks.push(SourceDisk { name: disk.name.clone(), vm_uid: vm.meta.uid, volume, layers });
     }
     Ok(disks)
 }
 
 /// `key` is that of any object in the volume's project.
-pub(super) async fn file_of(
+pub(super) async fn layers_of(
     node: &Node,
     state: &Snapshot,
     key: &Key,
     volume: &Object<Volume>,
-) -> Result<DiskFile> {
+) -> Result<DiskLayers> {
     let (pool, format) = (node.pool(state, volume.spec.pool.as_str()).await?, volume.spec.format);
     let backing = backing(node, state, key, &volume.spec).await?;
-    let path = pool.volume(volume.meta.uid, format).await?;
-    Ok(DiskFile { path, format, backing: backing.map(|image| (image.path, image.format)) })
+    let source = pool.volumes().source(volume.meta.uid, format).await?;
+    let backing = backing.map(|image| (DiskSource::File(image.path), image.format));
+    Ok(DiskLayers { source, format, backing })
 }
 
 /// Connects to a disk's exports and reads its dirty bitmap.

@@ -154,8 +154,8 @@ impl Restore<'_> {
         let size = current_size.map_or(0, |size| size.0).max(reader.size());
         let source =
             Arc::new(Source { reader, size, done: AtomicU64::new(0), error: OnceLock::new() });
-        let file = disks::file_of(node, &node.store.snapshot(), self.key, volume).await?;
-        let writer = driver(node)?.write_disk(&file, is_empty).await?;
+        let layers = disks::layers_of(node, &node.store.snapshot(), self.key, volume).await?;
+        let writer = driver(node)?.write_disk(&layers, is_empty).await?;
         let copy = async { tokio::join!(writer.done, serve(writer.stream, "", source.clone())).0 };
         let measure = || (source.done.load(Ordering::Relaxed).min(total), total);
         let written = with_progress(node, (progress_uid, step), measure, copy).await;

@@ -83,7 +83,7 @@ async fn stage(
     let backing = backing(node, state, key, &volume.spec).await?;
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     let request = PoolExportRequest { uid: volume.meta.uid, format, backing, snapshot, into };
-    pool.export_volume(&request).await
+    pool.volumes().require_exports()?.export_volume(&request).await
 }
 
 /// Re-reads the volume; an error if it is deleted or not ready.

@@ -70,7 +70,7 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
         return Ok(());
     }
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
-    let arrived = pool.arrived(image.meta.uid).await?;
+    let arrived = pool.require_images()?.arrived(image.meta.uid).await?;
     match &image.spec.source {
         _ if arrived => import(node, slot, pool.as_ref(), &image, None).await,
         ImageSource::Url(url) if content.is_none() => {
@@ -81,7 +81,7 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
             let source = Source::Catalogue(name.clone());
             import(node, slot, pool.as_ref(), &image, Some(source)).await
         }
-        ImageSource::Upload {} => pool.drop_stale(image.meta.uid).await,
+        ImageSource::Upload {} => pool.require_images()?.drop_stale(image.meta.uid).await,
         ImageSource::Url(_) | ImageSource::Catalogue(_) => Ok(()),
     }
 }
@@ -97,7 +97,7 @@ async fn delete(
     }
     node.uploads.cancel(image.meta.uid);
     let pool = node.pool(state, image.spec.pool.as_str()).await?;
-    pool.delete_image(image.meta.uid).await?;
+    pool.require_images()?.delete_image(image.meta.uid).await?;
     let txn = report::cleaned(node, state, slot.object_key(), image.meta.uid, SECTION)?;
     commit(node, slot.object_key(), txn).await?;
     node.progress.clear(image.meta.uid);
@@ -151,8 +151,9 @@ async fn add_checksum(
 ) -> Result<()> {
     let uid = image.meta.uid;
     let pool = node.pool(state, image.spec.pool.as_str()).await?;
+    let images = pool.require_images()?;
     let sha256 = tokio::select! {
-        sha256 = pool.checksum(uid) => sha256?,
+        sha256 = images.checksum(uid) => sha256?,
         () = deleted(node, slot, uid) => return Ok(()),
         () = node.shutdown.cancelled() => return Ok(()),
     };
@@ -169,9 +170,9 @@ async fn fetch_source(
 ) -> Result<ImageContent> {
     let uid = image.meta.uid;
     if let Some(source) = source {
-        pool.receive(&image_request(image), source, progress(node, uid)).await?;
+        pool.require_images()?.receive(&image_request(image), source, progress(node, uid)).await?;
     }
-    let content = pool.finish(uid, progress(node, uid)).await?;
+    let content = pool.require_images()?.finish(uid, progress(node, uid)).await?;
     Ok(ImageContent { ready: Some(node.now()), ..content })
 }
 

@@ -80,7 +80,8 @@ pub(crate) async fn whole(
     check(&state, &key, image)?;
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     let (request, source) = (image_request(image), Source::Upload { length, content });
-    let receiving = pool.receive(&request, source, progress(node, image.meta.uid));
+    let receiving =
+        pool.require_images()?.receive(&request, source, progress(node, image.meta.uid));
     guard.unless_cancelled(&key, image, receiving).await?;
     drop(guard);
     assignments::wake(node, &key);
@@ -101,9 +102,10 @@ pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) ->
     check(&state, &key, image)?;
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     // The file may have arrived before a daemon crash, and its import may be running.
-    if !pool.arrived(image.meta.uid).await? {
+    if !pool.require_images()?.arrived(image.meta.uid).await? {
         let (request, source) = (image_request(image), Source::File(file));
-        let receiving = pool.receive(&request, source, progress(node, image.meta.uid));
+        let receiving =
+            pool.require_images()?.receive(&request, source, progress(node, image.meta.uid));
         guard.unless_cancelled(&key, image, receiving).await?;
     }
     let import_done = guard.arrive();
@@ -127,7 +129,8 @@ pub(crate) async fn part(node: &Arc<Node>, image: &Object<Image>, part: Part) ->
     check(&state, &key, image)?;
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     let request = image_request(image);
-    let receiving = pool.receive_part(&request, part, progress(node, image.meta.uid));
+    let receiving =
+        pool.require_images()?.receive_part(&request, part, progress(node, image.meta.uid));
     let uploaded = guard.unless_cancelled(&key, image, receiving).await?;
     drop(guard);
     if uploaded.complete {
@@ -144,7 +147,7 @@ pub(crate) async fn uploaded(node: &Arc<Node>, image: &Object<Image>) -> Result<
     }
     check(&state, &key, image)?;
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
-    pool.uploaded(image.meta.uid).await
+    pool.require_images()?.uploaded(image.meta.uid).await
 }
 
 /// A guard that allows one upload per image at a time; released on drop.

@@ -98,7 +98,7 @@ async fn delete(
         return Ok(Next::Idle);
     }
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
-    pool.delete_volume(volume.meta.uid).await?;
+    pool.volumes().delete_volume(volume.meta.uid).await?;
     if let (Some(_), Some(attachment)) = (&volume.spec.source, &volume.status.attachment) {
         // The copy may have created driver state after its VM was deleted.
         node.config.hypervisor.forget(attachment.vm_uid).await?;
@@ -189,7 +189,7 @@ async fn ensure(
     let old = volume.status.data.as_ref();
     if old.is_some_and(|old| old.ready.is_some()) {
         // A lost file must not be recreated empty.
-        pool.volume(uid, format).await?;
+        pool.volumes().source(uid, format).await?;
     } else if let Some(missing) =
         replicate::missing_base(node, state, slot.object_key(), &volume.spec)?
     {
@@ -204,7 +204,7 @@ async fn ensure(
         let request = PoolVolumeRequest { uid, size: volume.spec.size, format, image };
         if volume.spec.source.is_none() {
             node.progress.step(uid, step::MAKE_DISK);
-            let result = pool.ensure_volume(&request).await;
+            let result = pool.volumes().ensure_volume(&request).await;
             node.progress.pause(uid);
             result?;
             if !restore::fill_new(node, slot.object_key(), volume).await? {
@@ -228,7 +228,7 @@ async fn ensure(
         grow_error,
         limit_error: limited.err(),
         ready: Some(old.and_then(|old| old.ready).unwrap_or_else(|| node.now())),
-        used: pool.volume_used(uid).await?,
+        used: pool.volumes().volume_used(uid).await?,
         error: None,
         observed_generation: volume.meta.generation,
     })))
@@ -274,12 +274,12 @@ async fn grow(
             return Err(Error::unsupported("this node's driver cannot grow a disk in use")
                 .hint("stop the VM; the disk is resized then"));
         };
-        let path = pool.volume(uid, format).await?;
-        if let Some(size) = resize.grow(handle, &path, size).await? {
+        let source = pool.volumes().source(uid, format).await?;
+        if let Some(size) = resize.grow(handle, &source, size).await? {
             return Ok(size);
         }
     }
-    pool.grow_volume(uid, format, size).await
+    pool.volumes().grow_volume(uid, format, size).await
 }
 
 /// Applies I/O limits. A disk that the guest does not have yet gets its limits when attached.
@@ -298,8 +298,8 @@ async fn limit(
         };
     };
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
-    let path = pool.volume(volume.meta.uid, volume.spec.format).await?;
-    hotplug.limit(handle, &path, limits).await
+    let source = pool.volumes().source(volume.meta.uid, volume.spec.format).await?;
+    hotplug.limit(handle, &source, limits).await
 }
 
 /// The backing image of an existing volume. A full copy of its image has none. Raw volumes are full
@@ -338,7 +338,7 @@ pub(crate) async fn image_disk(
     let Some(name) = &spec.image else { return Ok(None) };
     let image = object::expect::<Image>(state, Some(project_of(key)?), name.as_str())?;
     let pool = node.pool(state, image.spec.pool.as_str()).await?;
-    let files = pool.image(image.meta.uid).await?;
+    let files = pool.require_images()?.image(image.meta.uid).await?;
     let Some(wanted) = &spec.image_disk else {
         let no_disk = || Error::conflict(format!("image \"{name}\" has no disk"));
         return files.disk.ok_or_else(no_disk).map(Some);

@@ -45,8 +45,9 @@ pub(crate) async fn clone_volume(
     }
     inherit(node, slot.object_key(), &source, volume).await?;
     node.progress.set(request.uid, Live::at(step::COPY_DISK, 0, request.size.0));
+    let clones = pool.volumes().require_clones()?;
     let copied = tokio::select! {
-        copied = pool.ensure_copy(request, &original, progress(node, request.uid)) => {
+        copied = clones.ensure_copy(request, &original, progress(node, request.uid)) => {
             copied.map(|()| Copied::Complete)
         }
         () = deleted(node, slot, request.uid) => Ok(Copied::Cancelled),

@@ -38,7 +38,7 @@ async fn sample_vm(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) ->
             continue;
         }
         let pool = node.pool(state, pool.name()).await?;
-        let used = pool.volume_used(volume.meta.uid).await?;
+        let used = pool.volumes().volume_used(volume.meta.uid).await?;
         if should_report(volume.spec.size, data.used, used) {
             let data = VolumeData { used, ..data.clone() };
             let key = Key::from(key::object::<Volume>(Some(project), name.as_str()));

@@ -7,22 +7,21 @@
 //! A dirty bitmap records at least every write since its creation. The caller decides from its
 //! name which backup it continues. One VM has one capture at a time.
 
-use std::path::PathBuf;
-
 use async_trait::async_trait;
 use futures::future::BoxFuture;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Result};
 use uuid::Uuid;
 
 use crate::{Duplex, Handle};
 
-/// A disk's file, whether or not a guest has it open.
+/// A disk and its backing image, whether or not a guest has it open.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DiskFile {
-    pub path: PathBuf,
+pub struct DiskLayers {
+    pub source: DiskSource,
     pub format: DiskFormat,
-    pub backing: Option<(PathBuf, DiskFormat)>,
+    pub backing: Option<(DiskSource, DiskFormat)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +45,7 @@ pub struct Capture {
 
 #[derive(Debug, Clone)]
 pub struct CaptureDisk {
-    pub file: DiskFile,
+    pub layers: DiskLayers,
     pub size: Bytes,
     /// The consistent bitmap to export with the disk.
     pub base_bitmap: Option<String>,
@@ -79,12 +78,13 @@ pub struct DiskWriter {
 
 #[async_trait]
 pub trait Backups: Send + Sync {
-    async fn bitmaps(&self, handle: Option<&Handle>, disk: &DiskFile) -> Result<Vec<DirtyBitmap>>;
+    async fn bitmaps(&self, handle: Option<&Handle>, disk: &DiskLayers)
+    -> Result<Vec<DirtyBitmap>>;
 
     async fn remove_bitmap(
         &self,
         handle: Option<&Handle>,
-        disk: &DiskFile,
+        disk: &DiskLayers,
         name: &str,
     ) -> Result<()>;
 
@@ -102,5 +102,5 @@ pub trait Backups: Send + Sync {
     async fn release(&self, vm: Uuid) -> Result<()>;
 
     /// Starts to overwrite a disk that no guest uses. `is_empty` allows it to skip zeros.
-    async fn write_disk(&self, disk: &DiskFile, is_empty: bool) -> Result<DiskWriter>;
+    async fn write_disk(&self, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter>;
 }

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_model::compute::vm::GuestAgent;
 use novacron_model::monitoring::metrics::Counters;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::IoLimits;
 use novacron_model::units::Bytes;
 use novacron_model::{CpuSet, Result};
@@ -122,13 +123,13 @@ pub trait FirmwareState: Send + Sync {
 /// The online resize capability, reported as `growth`.
 #[async_trait]
 pub trait OnlineResize: Send + Sync {
-    /// Grows the drive backed by `path` to at least `size` and returns its new size, or `None` if
+    /// Grows the drive stored in `disk` to at least `size` and returns its new size, or `None` if
     /// the guest has no such drive. Idempotent.
-    async fn grow(&self, handle: &Handle, path: &Path, size: Bytes) -> Result<Option<Bytes>>;
+    async fn grow(&self, handle: &Handle, disk: &DiskSource, size: Bytes) -> Result<Option<Bytes>>;
 }
 
 /// The `hotplug` capability: adds and removes devices of a live guest. All methods are idempotent
-/// and identify drives by file path. A rejected change leaves the guest unchanged; `Unsupported`
+/// and identify drives by their source. A rejected change leaves the guest unchanged; `Unsupported`
 /// means that the change cannot take effect before the next start.
 #[async_trait]
 pub trait Hotplug: Send + Sync {
@@ -137,10 +138,10 @@ pub trait Hotplug: Send + Sync {
 
     /// Detaches a drive and returns once its file is closed. If the guest does not release the
     /// drive in time, it keeps running with the drive and may release it later.
-    async fn detach(&self, handle: &Handle, path: &Path) -> Result<()>;
+    async fn detach(&self, handle: &Handle, disk: &DiskSource) -> Result<()>;
 
     /// Sets the I/O limits of a drive. Does nothing if the guest has no such drive.
-    async fn limit(&self, handle: &Handle, path: &Path, limits: IoLimits) -> Result<()>;
+    async fn limit(&self, handle: &Handle, disk: &DiskSource, limits: IoLimits) -> Result<()>;
 
     /// Changes or ejects the medium in a CD-ROM drive.
     async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()>;

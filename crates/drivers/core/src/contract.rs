@@ -9,11 +9,11 @@ mod migration;
 mod post_copy;
 
 use std::future::Future;
-use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{BoxStream, StreamExt};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Code};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -432,27 +432,28 @@ pub async fn raw_disks_hold_no_snapshots(fixture: &dyn Fixture) {
 pub async fn disk_resizes_online(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
-    let path = &machine.drives[0].path;
+    let disk = &machine.drives[0].source;
     let handle = start(&*driver, &machine).await;
     // A snapshot taken at the old size does not prevent the resize.
     let tag = Uuid::now_v7();
     snapshots(&*driver).take(Some(&handle), &machine.drives, tag).await.expect("a snapshot");
     let resize = driver.online_resize().expect("the online resize capability");
     for _ in 0..2 {
-        assert_eq!(resize.grow(&handle, path, Bytes::gib(3)).await, Ok(Some(Bytes::gib(3))));
+        assert_eq!(resize.grow(&handle, disk, Bytes::gib(3)).await, Ok(Some(Bytes::gib(3))));
     }
     // The disk never shrinks, and a restarted daemon sees the new size.
     drop(driver);
     let driver = fixture.driver().await;
     let resize = driver.online_resize().expect("the online resize capability");
-    assert_eq!(resize.grow(&handle, path, Bytes::gib(1)).await, Ok(Some(Bytes::gib(3))));
-    let unknown_drive = resize.grow(&handle, Path::new("/no/drive"), Bytes::gib(3)).await;
+    assert_eq!(resize.grow(&handle, disk, Bytes::gib(1)).await, Ok(Some(Bytes::gib(3))));
+    let unknown = DiskSource::File("/no/drive".into());
+    let unknown_drive = resize.grow(&handle, &unknown, Bytes::gib(3)).await;
     assert_eq!(unknown_drive, Ok(None), "the guest has no such drive");
     cleanup(&*driver, &handle).await;
     let missing = driver
         .online_resize()
         .expect("the online resize capability")
-        .grow(&handle, path, Bytes::gib(4))
+        .grow(&handle, disk, Bytes::gib(4))
         .await;
     assert_eq!(missing.expect_err("no guest").code, Code::Conflict);
     snapshots(&*driver).restore(&machine.drives, tag).await.expect("restored at its old size");

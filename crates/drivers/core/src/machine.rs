@@ -9,6 +9,7 @@ use novacron_model::compute::profile::ProfileSpec;
 use novacron_model::compute::vm::{
     Cpu, DiskBus, Firmware, Layout, NicModel, NumaPolicy, Platform, Preset, Protocol,
 };
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use uuid::Uuid;
@@ -123,14 +124,16 @@ pub struct Drive {
     pub bus: DiskBus,
     /// Position in the boot order, from 1; unique among the machine's disks and CD-ROM drives.
     pub boot_index: u32,
-    pub path: PathBuf,
+    pub source: DiskSource,
     /// Always passed to the hypervisor; formats are never probed.
     pub format: DiskFormat,
     /// The read-only backing image of a qcow2 overlay, with its format.
-    pub backing: Option<(PathBuf, DiskFormat)>,
+    pub backing: Option<(DiskSource, DiskFormat)>,
+    /// The guest cannot write to it.
+    pub read_only: bool,
     /// Enforced from the start by drivers with the `hotplug` capability; ignored by others.
     pub limits: IoLimits,
-    /// The file is on storage that other nodes also use.
+    /// The disk is on storage that other nodes also use.
     pub shared: bool,
 }
 

@@ -1,12 +1,12 @@
 //! The driver interface for live migration.
 
-use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Error, Result};
 use uuid::Uuid;
 
@@ -21,14 +21,14 @@ pub trait Migration: Send + Sync {
     /// early if the rate is at most `threshold`.
     async fn measure_dirty_rate(&self, handle: &Handle, threshold: Bytes) -> Result<Bytes>;
 
-    /// Mirrors the disk backed by `path` to the target: first the existing data, then the guest's
+    /// Mirrors a disk to the target: first the existing data, then the guest's
     /// writes. The target exports an empty disk with the same backing image. `id` identifies the
     /// [`MigrationParams`] that follows once all disks are [in sync](TransferState::Disks).
-    async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror>;
+    async fn mirror(&self, handle: &Handle, id: Uuid, disk: &DiskSource) -> Result<Mirror>;
 
     /// Exports a disk of the target process and returns the connection that receives the data of
     /// [`Migration::mirror`].
-    async fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>>;
+    async fn export_disk(&self, handle: &Handle, disk: &DiskSource) -> Result<Box<dyn Duplex>>;
 
     /// Starts an outgoing migration. The guest runs until little memory remains, then pauses. Once
     /// the target has everything, the guest is [migrated](super::Phase::Migrated) and mirrored

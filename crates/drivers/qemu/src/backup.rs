@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_driver::Handle;
-use novacron_driver::backup::{Backups, Capture, DirtyBitmap, DiskExport, DiskFile, DiskWriter};
+use novacron_driver::backup::{Backups, Capture, DirtyBitmap, DiskExport, DiskLayers, DiskWriter};
 use novacron_model::Result;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_storage::QemuImg;
@@ -22,11 +22,11 @@ impl QemuHypervisor {
     async fn open_node(
         &self,
         handle: Option<&Handle>,
-        disk: &DiskFile,
+        disk: &DiskLayers,
     ) -> Result<Option<(Arc<Guest>, String)>> {
         let Some(handle) = handle else { return Ok(None) };
         let guest = self.guest(handle)?;
-        Ok(guest.node_at(&disk.path).await?.map(|node| (guest, node)))
+        Ok(guest.node_at(&disk.source).await?.map(|node| (guest, node)))
     }
 
     pub(super) fn image_tool(&self) -> QemuImg {
@@ -36,7 +36,11 @@ impl QemuHypervisor {
 
 #[async_trait]
 impl Backups for QemuHypervisor {
-    async fn bitmaps(&self, handle: Option<&Handle>, disk: &DiskFile) -> Result<Vec<DirtyBitmap>> {
+    async fn bitmaps(
+        &self,
+        handle: Option<&Handle>,
+        disk: &DiskLayers,
+    ) -> Result<Vec<DirtyBitmap>> {
         if let Some((guest, node)) = self.open_node(handle, disk).await? {
             let all = guest.dirty_bitmaps().await?.into_iter();
             return Ok(all.filter(|(owner, _)| *owner == node).map(|(_, bitmap)| bitmap).collect());
@@ -44,28 +48,30 @@ impl Backups for QemuHypervisor {
         if disk.format == DiskFormat::Raw {
             return Ok(Vec::new());
         }
-        let stored = self.image_tool().bitmaps(&disk.path).await?.into_iter();
+        let stored = self.image_tool().bitmaps(disk.source.file()?).await?.into_iter();
         Ok(stored.map(|it| DirtyBitmap { name: it.name, consistent: it.consistent }).collect())
     }
 
     async fn remove_bitmap(
         &self,
         handle: Option<&Handle>,
-        disk: &DiskFile,
+        disk: &DiskLayers,
         name: &str,
     ) -> Result<()> {
         match self.open_node(handle, disk).await? {
             Some((guest, node)) => guest.remove_bitmap(&node, name).await,
-            None => self.image_tool().remove_bitmap(&disk.path, name).await,
+            None => self.image_tool().remove_bitmap(disk.source.file()?, name).await,
         }
     }
 
     async fn prepare(&self, capture: &Capture) -> Result<()> {
         for disk in &capture.disks {
-            match self.open_node(capture.handle.as_ref(), &disk.file).await? {
+            match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
                 Some((guest, node)) => guest.prepare_capture(&node, disk, capture).await?,
-                None if disk.file.format == DiskFormat::Qcow2 => {
-                    self.image_tool().add_bitmap(&disk.file.path, &capture.new_bitmap).await?;
+                None if disk.layers.format == DiskFormat::Qcow2 => {
+                    self.image_tool()
+                        .add_bitmap(disk.layers.source.file()?, &capture.new_bitmap)
+                        .await?;
                 }
                 None => {}
             }
@@ -81,7 +87,7 @@ impl Backups for QemuHypervisor {
     async fn export(&self, capture: &Capture) -> Result<Vec<DiskExport>> {
         let mut exports = Vec::new();
         for disk in &capture.disks {
-            exports.push(match self.open_node(capture.handle.as_ref(), &disk.file).await? {
+            exports.push(match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
                 Some((guest, node)) => guest.export_capture(&node, disk).await?,
                 None => {
                     offline::export(self.qemu_img_binary(), &self.run_dir(capture.vm), disk).await?
@@ -98,7 +104,7 @@ impl Backups for QemuHypervisor {
         guest.release_capture().await
     }
 
-    async fn write_disk(&self, disk: &DiskFile, is_empty: bool) -> Result<DiskWriter> {
+    async fn write_disk(&self, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter> {
         offline::write(self.qemu_img_binary(), disk, is_empty)
     }
 }

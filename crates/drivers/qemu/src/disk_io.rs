@@ -22,7 +22,8 @@ impl DiskIo {
     pub fn for_drive(drive: &Drive, tuning: Option<&ProfileSpec>) -> Self {
         let direct = drive.shared || tuning.is_some_and(|tuning| tuning.direct_io);
         let io_uring = tuning.is_some_and(|tuning| tuning.io_uring);
-        Self { direct: direct && supports_direct(&drive.path), io_uring }
+        let Some(path) = drive.source.path() else { return Self::default() };
+        Self { direct: direct && supports_direct(path), io_uring }
     }
 
     /// Adds the options to a disk's block node.

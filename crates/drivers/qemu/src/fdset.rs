@@ -39,7 +39,7 @@ impl Guest {
         let added = async {
             for part in ["/file", "/backing/file"] {
                 let Some(file) = block.pointer_mut(part) else { continue };
-                let path = PathBuf::from(file["filename"].as_str().unwrap_or_default());
+                let Some(path) = file["filename"].as_str().map(PathBuf::from) else { continue };
                 let flags = if file["cache"]["direct"] == true { libc::O_DIRECT } else { 0 };
                 self.pass_file(&path, file["read-only"] != true, flags).await?;
                 fdset_ids.push(set(&path));

@@ -14,6 +14,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_host::hardware::Accelerator;
 use novacron_model::compute::vm::DiskBus;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::IoLimits;
 use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
@@ -21,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use super::guest::Guest;
 use super::run_dir::Marker;
-use super::{QemuHypervisor, command, fdset, snapshots};
+use super::{QemuHypervisor, command, disk_source, fdset};
 use novacron_driver::{
     CdromDrive, Drive, Forward, Handle, Hotplug, Machine, PRIVILEGED_PORTS, no_such_device,
 };
@@ -38,12 +39,12 @@ impl Hotplug for QemuHypervisor {
         self.guest(handle)?.attach(drive).await
     }
 
-    async fn detach(&self, handle: &Handle, path: &Path) -> Result<()> {
-        self.guest(handle)?.detach(path).await
+    async fn detach(&self, handle: &Handle, disk: &DiskSource) -> Result<()> {
+        self.guest(handle)?.detach(disk).await
     }
 
-    async fn limit(&self, handle: &Handle, path: &Path, limits: IoLimits) -> Result<()> {
-        self.guest(handle)?.limit(path, limits).await
+    async fn limit(&self, handle: &Handle, disk: &DiskSource, limits: IoLimits) -> Result<()> {
+        self.guest(handle)?.limit(disk, limits).await
     }
 
     async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()> {
@@ -97,22 +98,23 @@ impl Guest {
     /// Applies the I/O limits of all drives to a guest that has just started.
     pub(super) async fn limit_all(&self, drives: &[Drive]) -> Result<()> {
         for drive in drives.iter().filter(|drive| drive.limits != IoLimits::default()) {
-            self.limit(&drive.path, drive.limits).await?;
+            self.limit(&drive.source, drive.limits).await?;
         }
         Ok(())
     }
 
     async fn attach_in_slot(&self, machine: &Machine, drive: &Drive) -> Result<()> {
         check_bus(drive)?;
-        if self.device_backed_by(&drive.path).await?.is_none() {
+        if self.device_backed_by(&drive.source).await?.is_none() {
             let disk = command::slots::disk_options(machine, drive)?;
-            if self.node_at(&drive.path).await?.is_none() {
+            if self.node_at(&drive.source).await?.is_none() {
+                disk_source::link_sockets(&self.run, drive)?;
                 self.add_block(disk.backend).await?;
             }
             // If this fails, the caller's `detach` closes the file.
             self.call("device_add", disk.device).await?;
         }
-        self.limit(&drive.path, drive.limits).await
+        self.limit(&drive.source, drive.limits).await
     }
 
     /// Whether a device with this id exists.
@@ -148,7 +150,7 @@ impl Guest {
     /// Attaches a drive to a guest without slots, which then cannot migrate before it restarts.
     async fn attach(&self, drive: &Drive) -> Result<()> {
         check_bus(drive)?;
-        if self.device_backed_by(&drive.path).await?.is_none() {
+        if self.device_backed_by(&drive.source).await?.is_none() {
             self.run.mark(Marker::DisksChanged)?;
             let node = self.open(drive).await?;
             if let Err(error) = self.plug_in(&node, drive).await {
@@ -157,16 +159,17 @@ impl Guest {
                 return Err(error);
             }
         }
-        self.limit(&drive.path, drive.limits).await
+        self.limit(&drive.source, drive.limits).await
     }
 
     /// Opens the file of a drive, and returns its block node.
     async fn open(&self, drive: &Drive) -> Result<String> {
-        if let Some(node) = self.node_at(&drive.path).await? {
+        if let Some(node) = self.node_at(&drive.source).await? {
             return Ok(node);
         }
         let node = format!("plug-{}", drive.serial);
         let io = super::disk_io::DiskIo::for_drive(drive, None);
+        disk_source::link_sockets(&self.run, drive)?;
         self.add_block(io.apply(command::disk_block(&node, drive)?)).await?;
         Ok(node)
     }
@@ -186,14 +189,14 @@ impl Guest {
         Err(Error::conflict(message).hint("detach another disk, or restart the VM"))
     }
 
-    async fn detach(&self, path: &Path) -> Result<()> {
+    async fn detach(&self, disk: &DiskSource) -> Result<()> {
         let started = Instant::now();
-        if let Some(device) = self.device_backed_by(path).await? {
+        if let Some(device) = self.device_backed_by(disk).await? {
             if !self.has_device(command::slots::BRIDGE).await? {
                 self.run.mark(Marker::DisksChanged)?;
             }
             self.request_unplug(&device).await?;
-            while self.device_backed_by(path).await?.is_some() {
+            while self.device_backed_by(disk).await?.is_some() {
                 if started.elapsed() > RELEASE_TIMEOUT {
                     let message = "the guest did not release the disk";
                     let hint = "unmount it in the guest, or stop the VM";
@@ -202,7 +205,7 @@ impl Guest {
                 sleep(POLL_INTERVAL).await;
             }
         }
-        while let Some(node) = self.node_at(path).await? {
+        while let Some(node) = self.node_at(disk).await? {
             match self.call("blockdev-del", json!({"node-name": node})).await {
                 // QEMU finishes removing the device shortly after it stops listing it.
                 Err(error)
@@ -213,7 +216,10 @@ impl Guest {
                 done => drop(done?),
             }
         }
-        self.remove_fdset(path).await
+        match disk.path() {
+            Some(path) => self.remove_fdset(path).await,
+            None => Ok(()),
+        }
     }
 
     async fn request_unplug(&self, device: &str) -> Result<()> {
@@ -229,8 +235,8 @@ impl Guest {
         }
     }
 
-    async fn limit(&self, path: &Path, limits: IoLimits) -> Result<()> {
-        let Some(device) = self.device_backed_by(path).await? else { return Ok(()) };
+    async fn limit(&self, disk: &DiskSource, limits: IoLimits) -> Result<()> {
+        let Some(device) = self.device_backed_by(disk).await? else { return Ok(()) };
         let limits = json!({
             "id": device,
             "bps": limits.bandwidth.map_or(0, |bytes| bytes.0),
@@ -410,19 +416,19 @@ impl Guest {
         Ok(response.as_str().unwrap_or_default().trim().to_owned())
     }
 
-    /// Returns the QOM path or id of the device backed by `path`.
-    async fn device_backed_by(&self, path: &Path) -> Result<Option<String>> {
-        let Some(node) = self.node_at(path).await? else { return Ok(None) };
+    /// Returns the QOM path or id of the device backed by `disk`.
+    async fn device_backed_by(&self, disk: &DiskSource) -> Result<Option<String>> {
+        let Some(node) = self.node_at(disk).await? else { return Ok(None) };
         let blocks = self.call("query-block", Value::Null).await?;
         let blocks = blocks.as_array().map_or(&[][..], Vec::as_slice);
         let block = blocks.iter().find(|block| block["inserted"]["node-name"] == *node);
         Ok(block.and_then(|block| block["qdev"].as_str()).map(str::to_owned))
     }
 
-    /// Returns the name of the block node backed by `path`.
-    pub(super) async fn node_at(&self, path: &Path) -> Result<Option<String>> {
+    /// Returns the name of the block node backed by `disk`.
+    pub(super) async fn node_at(&self, disk: &DiskSource) -> Result<Option<String>> {
         let nodes = self.block_nodes().await?;
-        let node = snapshots::node_backed_by(&nodes, path);
+        let node = disk_source::node_backed_by(&nodes, disk);
         Ok(node.and_then(|node| node["node-name"].as_str()).map(str::to_owned))
     }
 

@@ -4,12 +4,12 @@
 //! With a return path, the source completes only after the target has loaded everything. The source
 //! owns the disks until the target is resumed (`late-block-activate`).
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
@@ -61,12 +61,12 @@ impl Migration for QemuHypervisor {
         guest.measure_dirty_rate_within(LONG_SAMPLE).await
     }
 
-    async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror> {
-        self.guest(handle)?.mirror(id, path).await
+    async fn mirror(&self, handle: &Handle, id: Uuid, disk: &DiskSource) -> Result<Mirror> {
+        self.guest(handle)?.mirror(id, disk).await
     }
 
-    async fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
-        self.guest(handle)?.export_disk(path).await
+    async fn export_disk(&self, handle: &Handle, disk: &DiskSource) -> Result<Box<dyn Duplex>> {
+        self.guest(handle)?.export_disk(disk).await
     }
 
     async fn send(&self, handle: &Handle, params: &MigrationParams) -> Result<Streams> {

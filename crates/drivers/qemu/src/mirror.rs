@@ -10,10 +10,10 @@
 //! sides, so that almost nothing remains to copy during the downtime.
 
 use std::os::fd::AsFd;
-use std::path::Path;
 use std::sync::Arc;
 
 use futures::FutureExt;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Code, Error, Result};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -44,10 +44,10 @@ pub(super) struct Job {
 impl Guest {
     /// Starts mirroring a disk. Both sides identify it by its node name: the processes have the
     /// same disks in the same order, which memory migration requires anyway.
-    pub(super) async fn mirror(self: &Arc<Self>, id: Uuid, path: &Path) -> Result<Mirror> {
+    pub(super) async fn mirror(self: &Arc<Self>, id: Uuid, disk: &DiskSource) -> Result<Mirror> {
         self.check_as_started()?;
         self.run.mark_sending(id, true)?;
-        let node = self.disk_backed_by(path).await?;
+        let node = self.disk_backed_by(disk).await?;
         let (stream, socket) = self.pass_socket_pair("mirror").await?;
         let guest = Arc::clone(self);
         let started = async move { guest.begin_mirror(&node, &socket).await };
@@ -138,8 +138,8 @@ impl Guest {
         Ok(())
     }
 
-    pub(super) async fn export_disk(&self, path: &Path) -> Result<Box<dyn Duplex>> {
-        let node = self.disk_backed_by(path).await?;
+    pub(super) async fn export_disk(&self, disk: &DiskSource) -> Result<Box<dyn Duplex>> {
+        let node = self.disk_backed_by(disk).await?;
         if !self.run.has(DISKS) {
             let socket = self.run.listen(DISKS)?;
             let name = self.pass_socket("disks", socket.as_fd()).await?;
@@ -168,10 +168,9 @@ impl Guest {
         }
     }
 
-    async fn disk_backed_by(&self, path: &Path) -> Result<String> {
-        let missing =
-            || Error::conflict(format!("guest {} has no disk {}", self.handle.uid, path.display()));
-        self.node_at(path).await?.ok_or_else(missing)
+    async fn disk_backed_by(&self, disk: &DiskSource) -> Result<String> {
+        let missing = || Error::conflict(format!("guest {} has no disk {disk}", self.handle.uid));
+        self.node_at(disk).await?.ok_or_else(missing)
     }
 }
 

@@ -1,45 +1,43 @@
 //! The online resize capability: QEMU resizes a disk online and notifies the guest's driver.
 
-use std::path::Path;
-
 use async_trait::async_trait;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::guest::Guest;
-use super::{QemuHypervisor, snapshots};
+use super::{QemuHypervisor, disk_source};
 use novacron_driver::{Handle, OnlineResize};
 use novacron_storage::io_error;
 
 #[async_trait]
 impl OnlineResize for QemuHypervisor {
-    async fn grow(&self, handle: &Handle, path: &Path, size: Bytes) -> Result<Option<Bytes>> {
+    async fn grow(&self, handle: &Handle, disk: &DiskSource, size: Bytes) -> Result<Option<Bytes>> {
         let guest = self.guest(handle)?;
-        let Some((node, now)) = guest.disk_at(path).await? else { return Ok(None) };
+        let Some((node, now)) = guest.disk_at(disk).await? else { return Ok(None) };
         if now >= size {
             return Ok(Some(now));
         }
         guest.remove_inconsistent_bitmaps().await?;
         let resized = guest.call("block_resize", json!({"node-name": node, "size": size.0})).await;
-        resized.map_err(|error| {
-            if io_error::is_no_space(&error.message) { io_error::full(path) } else { error }
+        resized.map_err(|error| match disk.path() {
+            Some(path) if io_error::is_no_space(&error.message) => io_error::full(path),
+            _ => error,
         })?;
-        Ok(guest.disk_at(path).await?.map(|(_, now)| now))
+        Ok(guest.disk_at(disk).await?.map(|(_, now)| now))
     }
 }
 
 impl Guest {
-    /// Returns the name and virtual size of the block node backed by `path`.
-    async fn disk_at(&self, path: &Path) -> Result<Option<(String, Bytes)>> {
+    /// Returns the name and virtual size of the block node backed by `disk`.
+    async fn disk_at(&self, disk: &DiskSource) -> Result<Option<(String, Bytes)>> {
         let nodes = self.block_nodes().await?;
-        let Some(node) = snapshots::node_backed_by(&nodes, path) else { return Ok(None) };
+        let Some(node) = disk_source::node_backed_by(&nodes, disk) else { return Ok(None) };
         let size = node["image"]["virtual-size"].as_u64().map(Bytes);
         let name = node["node-name"].as_str().map(str::to_owned);
         name.zip(size).map(Some).ok_or_else(|| {
-            Error::internal(format!("QEMU does not report the size of {}: {}", path.display(), {
-                Value::clone(node)
-            }))
+            Error::internal(format!("QEMU does not report the size of {disk}: {node}"))
         })
     }
 }

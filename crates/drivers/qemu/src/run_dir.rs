@@ -158,6 +158,22 @@ impl RunDir {
         given.map(|()| work_dir).map_err(|error| self.failed("create a directory in", &error))
     }
 
+    /// Makes a socket available in QEMU's working directory under its own name, in place of any
+    /// earlier one. QEMU can then reconnect to it without access to its directory.
+    pub fn link_socket(&self, socket: &Path) -> Result<()> {
+        let work_dir =
+            if self.has(WORK_DIR) { self.path.join(WORK_DIR) } else { self.path.clone() };
+        let staged = self.path.join(Uuid::now_v7().to_string());
+        let link = || {
+            fs::hard_link(socket, &staged)?;
+            let renamed =
+                fs::rename(&staged, work_dir.join(socket.file_name().unwrap_or_default()));
+            // A rename between two links to the same file keeps both.
+            remove_if_exists(&staged).and(renamed)
+        };
+        link().map_err(|error| self.failed("link a disk's socket into", &error))
+    }
+
     /// The guest's dedicated user, if it has one.
     pub fn user(&self) -> Option<u32> {
         let owner = fs::metadata(self.path.join(WORK_DIR)).ok()?.uid();

@@ -2,7 +2,6 @@
 //! `qemu-img` for a stopped one. They cover disks only, not memory. A snapshot's name is its tag.
 
 use std::fs::File;
-use std::path::Path;
 use std::process::Stdio;
 
 use async_trait::async_trait;
@@ -14,7 +13,7 @@ use tokio::process::Command;
 use uuid::Uuid;
 
 use super::QemuHypervisor;
-use super::fdset::refers_to;
+use super::disk_source::node_backed_by;
 use super::guest::Guest;
 use novacron_driver::{Drive, Handle, Snapshots, snapshot_missing, snapshot_of_raw};
 use novacron_storage::qemu_img::die_with;
@@ -54,7 +53,7 @@ impl Snapshots for QemuHypervisor {
         }
         // A rollback changes blocks without marking them dirty.
         for drive in drives {
-            self.image_tool().remove_bitmaps(&drive.path, |_| true).await?;
+            self.image_tool().remove_bitmaps(drive.source.file()?, |_| true).await?;
         }
         for (restored, drive) in drives.iter().enumerate() {
             let done = self.snapshot_command("-a", drive, tag).await;
@@ -95,8 +94,8 @@ fn half_restored(error: Error, restored: &[Drive], others: &[Drive]) -> Error {
 }
 
 fn snapshot_size(drive: &Drive, tag: Uuid) -> Result<Bytes> {
-    let size =
-        File::open(&drive.path).and_then(|file| qcow2::snapshot_size(&file, &tag.to_string()));
+    let size = File::open(drive.source.file()?)
+        .and_then(|file| qcow2::snapshot_size(&file, &tag.to_string()));
     let size = size.map_err(|error| {
         Error::unavailable(format!("disk \"{}\" cannot be read: {error}", drive.serial))
     })?;
@@ -134,9 +133,11 @@ impl Guest {
             self.delete_snapshot(drive, tag).await?;
         }
         let taken = self.call("transaction", json!({"actions": actions})).await;
-        taken.map(drop).map_err(|error| match drives.first() {
-            Some(drive) if io_error::is_no_space(&error.message) => io_error::full(&drive.path),
-            _ => error,
+        taken.map(drop).map_err(|error| {
+            match drives.first().and_then(|drive| drive.source.path()) {
+                Some(path) if io_error::is_no_space(&error.message) => io_error::full(path),
+                _ => error,
+            }
         })
     }
 
@@ -158,20 +159,13 @@ impl Guest {
     }
 
     fn node_of<'a>(&self, nodes: &'a [Value], drive: &Drive) -> Result<&'a Value> {
-        node_backed_by(nodes, &drive.path).ok_or_else(|| {
+        node_backed_by(nodes, &drive.source).ok_or_else(|| {
             Error::conflict(format!(
                 "disk \"{}\" is not in use by guest {}",
                 drive.serial, self.handle.uid
             ))
         })
     }
-}
-
-/// Finds the format node of a drive by its file, so the original drive order need not be known.
-pub(super) fn node_backed_by<'a>(nodes: &'a [Value], path: &Path) -> Option<&'a Value> {
-    let file = nodes.iter().find(|node| node["drv"] == "file" && refers_to(path, &node["file"]));
-    let name = file.and_then(|node| node["node-name"].as_str()?.strip_suffix("-file"));
-    nodes.iter().find(|node| name.is_some() && node["node-name"].as_str() == name)
 }
 
 /// Whether a block node's image has the snapshot.
@@ -205,7 +199,7 @@ impl QemuHypervisor {
         let args = ["info", "--output=json", "--image-opts"].map(str::to_owned);
         // `info` leaves backing files closed and refuses options for them.
         let output = self
-            .qemu_img(&args, drive, layers::own_options((&drive.path, DiskFormat::Qcow2)))
+            .qemu_img(&args, drive, layers::own_options((drive.source.file()?, DiskFormat::Qcow2)))
             .await?;
         let image: Value = serde_json::from_slice(&output).unwrap_or_default();
         Ok(names(&image).any(|name| name == tag.to_string()))
@@ -213,13 +207,14 @@ impl QemuHypervisor {
 
     async fn snapshot_command(&self, verb: &str, drive: &Drive, tag: Uuid) -> Result<()> {
         let args = ["snapshot", "--image-opts", verb].map(str::to_owned);
-        self.qemu_img(&[&args[..], &[tag.to_string()]].concat(), drive, image_options(drive))
+        self.qemu_img(&[&args[..], &[tag.to_string()]].concat(), drive, image_options(drive)?)
             .await
             .map(drop)
     }
 
     async fn qemu_img(&self, args: &[String], drive: &Drive, options: String) -> Result<Vec<u8>> {
-        qcow2::check_names((&drive.path, drive.format), drive.backing.is_some())?;
+        let path = drive.source.file()?;
+        qcow2::check_names((path, drive.format), drive.backing.is_some())?;
         let mut command = Command::new(self.qemu_img_binary());
         command.args(args).arg(options).stdin(Stdio::null()).kill_on_drop(true);
         die_with(&mut command, getpid());
@@ -232,14 +227,14 @@ impl QemuHypervisor {
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
         if io_error::is_no_space(&stderr) {
-            return Err(io_error::full(&drive.path));
+            return Err(io_error::full(path));
         }
         let stderr = stderr.trim().trim_start_matches("qemu-img: ");
         Err(Error::unavailable(format!("disk \"{}\": {stderr}", drive.serial)))
     }
 }
 
-fn image_options(drive: &Drive) -> String {
-    let image = drive.backing.as_ref().map(|(path, format)| (path.as_path(), *format));
-    layers::options((&drive.path, DiskFormat::Qcow2), image)
+fn image_options(drive: &Drive) -> Result<String> {
+    let image = drive.backing.as_ref().map(|(source, format)| (source, *format));
+    layers::source_options((&drive.source, DiskFormat::Qcow2), image)
 }

@@ -96,7 +96,9 @@ impl Shared {
     ) -> Result<u32> {
         for drive in &machine.drives {
             // QEMU ignores the header's backing file: it is given the image explicitly, or none.
-            qcow2::check_names((&drive.path, drive.format), true)?;
+            if let Some(path) = drive.source.path() {
+                qcow2::check_names((path, drive.format), true)?;
+            }
         }
         // Remove the markers of the previous process.
         run.unmark()?;
@@ -105,6 +107,7 @@ impl Shared {
         }
         let user = self.own_users.then(|| user::uid_for(machine.uid));
         let work_dir = run.create_work_dir(user)?;
+        machine.drives.iter().try_for_each(|drive| super::disk_source::link_sockets(run, drive))?;
         let own_device = machine.incoming
             && user.is_some_and(|user| user::make_device(run.path(), user).is_ok());
         if machine.incoming {

@@ -10,12 +10,13 @@ use novacron_backup::BlockSource;
 use novacron_backup::nbd::{NbdClient, serve};
 use novacron_driver::Handle;
 use novacron_driver::backup::{
-    Backups, Capture, CaptureDisk, DirtyBitmap, DiskExport, DiskFile, DiskWriter, NbdExport,
+    Backups, Capture, CaptureDisk, DirtyBitmap, DiskExport, DiskLayers, DiskWriter, NbdExport,
 };
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
 use super::SimHypervisor;
+use super::disks::disk_key;
 
 const PIPE: usize = 256 << 10;
 const SECTOR: u64 = 512;
@@ -48,11 +49,11 @@ impl BlockSource for Content {
 
 #[async_trait]
 impl Backups for SimHypervisor {
-    async fn bitmaps(&self, _: Option<&Handle>, _: &DiskFile) -> Result<Vec<DirtyBitmap>> {
+    async fn bitmaps(&self, _: Option<&Handle>, _: &DiskLayers) -> Result<Vec<DirtyBitmap>> {
         Ok(Vec::new())
     }
 
-    async fn remove_bitmap(&self, _: Option<&Handle>, _: &DiskFile, name: &str) -> Result<()> {
+    async fn remove_bitmap(&self, _: Option<&Handle>, _: &DiskLayers, name: &str) -> Result<()> {
         Err(Error::conflict(format!("the disk has no dirty bitmap \"{name}\"")))
     }
 
@@ -69,7 +70,8 @@ impl Backups for SimHypervisor {
     async fn export(&self, capture: &Capture) -> Result<Vec<DiskExport>> {
         let state = self.world.lock();
         let export = |disk: &CaptureDisk| {
-            let number = state.disks.get(&disk.file.path).map_or(0, |disk| disk.written);
+            let number =
+                state.disks.get(&disk_key(&disk.layers.source)).map_or(0, |disk| disk.written);
             let (local, remote) = tokio::io::duplex(PIPE);
             let server =
                 tokio::spawn(serve(remote, "", Arc::new(Content { number, size: disk.size.0 })));
@@ -87,9 +89,9 @@ impl Backups for SimHypervisor {
         Ok(())
     }
 
-    async fn write_disk(&self, disk: &DiskFile, _: bool) -> Result<DiskWriter> {
+    async fn write_disk(&self, disk: &DiskLayers, _: bool) -> Result<DiskWriter> {
         let (local, remote) = tokio::io::duplex(PIPE);
-        let (world, path) = (self.world.clone(), disk.path.clone());
+        let (world, path) = (self.world.clone(), disk_key(&disk.source));
         let done = async move {
             let failed = |error: novacron_backup::Error| Error::unavailable(error.to_string());
             let client = NbdClient::connect(remote, "", None).await.map_err(failed)?;

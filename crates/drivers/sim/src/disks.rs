@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use novacron_model::compute::vm::MigrationStats;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -28,6 +29,11 @@ const ACK: u8 = 1;
 pub struct SimDisk {
     pub written: u64,
     pub snapshots: BTreeSet<Uuid>,
+}
+
+/// The key of a disk in the simulated world. That of a file is its path.
+pub(super) fn disk_key(source: &DiskSource) -> PathBuf {
+    source.to_string().into()
 }
 
 pub(super) type Disks = BTreeMap<PathBuf, SimDisk>;

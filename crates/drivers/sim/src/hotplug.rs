@@ -2,14 +2,14 @@
 //! `refuses_unplug` is set. There is a delay between the steps of a change, during which a daemon
 //! can die.
 
-use std::path::Path;
-
 use async_trait::async_trait;
 use novacron_model::compute::vm::DiskBus;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::IoLimits;
 use novacron_model::{Code, Error, Result};
 
 use super::SimHypervisor;
+use super::disks::disk_key;
 use super::world::{Guest, SimDrive};
 use novacron_driver::{CdromDrive, Drive, Forward, Handle, Hotplug, Machine, no_such_device};
 
@@ -27,21 +27,21 @@ impl Hotplug for SimHypervisor {
         })
     }
 
-    async fn detach(&self, handle: &Handle, path: &Path) -> Result<()> {
+    async fn detach(&self, handle: &Handle, disk: &DiskSource) -> Result<()> {
         self.latency().await;
         self.world.update_guest(handle, |guest| {
-            if guest.refuses_unplug && guest.drives.contains_key(path) {
+            if guest.refuses_unplug && guest.drives.contains_key(&disk_key(disk)) {
                 return Err(Error::new(Code::Timeout, "the guest did not release the disk"));
             }
-            guest.drives.remove(path);
+            guest.drives.remove(&disk_key(disk));
             Ok(())
         })
     }
 
-    async fn limit(&self, handle: &Handle, path: &Path, limits: IoLimits) -> Result<()> {
+    async fn limit(&self, handle: &Handle, disk: &DiskSource, limits: IoLimits) -> Result<()> {
         self.latency().await;
         self.world.update_guest(handle, |guest| {
-            if let Some(drive) = guest.drives.get_mut(path) {
+            if let Some(drive) = guest.drives.get_mut(&disk_key(disk)) {
                 drive.limits = limits;
             }
             Ok(())

@@ -17,12 +17,12 @@ mod serial;
 mod shell;
 mod world;
 
-use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{BoxStream, StreamExt};
 use novacron_model::monitoring::metrics::Counters;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, CpuSet, Error, Result};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -321,7 +321,8 @@ impl Snapshots for SimHypervisor {
         check_formats(drives)?;
         self.latency().await;
         for drive in drives {
-            self.world.change_disk(&drive.path, |disk| disk.snapshots.insert(tag));
+            self.world
+                .change_disk(&disks::disk_key(&drive.source), |disk| disk.snapshots.insert(tag));
         }
         Ok(())
     }
@@ -329,7 +330,8 @@ impl Snapshots for SimHypervisor {
     async fn delete(&self, _handle: Option<&Handle>, drives: &[Drive], tag: Uuid) -> Result<()> {
         self.latency().await;
         for drive in drives {
-            self.world.change_disk(&drive.path, |disk| disk.snapshots.remove(&tag));
+            self.world
+                .change_disk(&disks::disk_key(&drive.source), |disk| disk.snapshots.remove(&tag));
         }
         Ok(())
     }
@@ -337,7 +339,9 @@ impl Snapshots for SimHypervisor {
     async fn restore(&self, drives: &[Drive], tag: Uuid) -> Result<()> {
         check_formats(drives)?;
         self.latency().await;
-        match drives.iter().find(|drive| !self.world.disk(&drive.path).snapshots.contains(&tag)) {
+        match drives.iter().find(|drive| {
+            !self.world.disk(&disks::disk_key(&drive.source)).snapshots.contains(&tag)
+        }) {
             None => Ok(()),
             Some(drive) => Err(novacron_driver::snapshot_missing(drive, tag)),
         }
@@ -345,7 +349,7 @@ impl Snapshots for SimHypervisor {
 
     async fn size(&self, drives: &[Drive], tag: Uuid) -> Result<Bytes> {
         let held = |drive: &Drive| {
-            let taken = self.world.disk(&drive.path).snapshots.contains(&tag);
+            let taken = self.world.disk(&disks::disk_key(&drive.source)).snapshots.contains(&tag);
             if taken {
                 Ok(SNAPSHOT_SIZE.0)
             } else {
@@ -358,10 +362,10 @@ impl Snapshots for SimHypervisor {
 
 #[async_trait]
 impl OnlineResize for SimHypervisor {
-    async fn grow(&self, handle: &Handle, path: &Path, size: Bytes) -> Result<Option<Bytes>> {
+    async fn grow(&self, handle: &Handle, disk: &DiskSource, size: Bytes) -> Result<Option<Bytes>> {
         self.latency().await;
         self.world.update_guest(handle, |guest| {
-            let Some(drive) = guest.drives.get_mut(path) else { return Ok(None) };
+            let Some(drive) = guest.drives.get_mut(&disks::disk_key(disk)) else { return Ok(None) };
             drive.size = size.max(drive.size);
             Ok(Some(drive.size))
         })

@@ -2,11 +2,12 @@
 //! the time that a fast network would take. The transfer belongs to the world, not to the daemon,
 //! which may die meanwhile.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -67,14 +68,14 @@ impl Migration for SimHypervisor {
         self.world.update_guest(handle, |_| Ok(Bytes(0)))
     }
 
-    async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror> {
+    async fn mirror(&self, handle: &Handle, id: Uuid, disk: &DiskSource) -> Result<Mirror> {
         self.latency().await;
-        self.world.mirror(handle, id, path)
+        self.world.mirror(handle, id, &super::disks::disk_key(disk))
     }
 
-    async fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
+    async fn export_disk(&self, handle: &Handle, disk: &DiskSource) -> Result<Box<dyn Duplex>> {
         self.latency().await;
-        self.world.export_disk(handle, path)
+        self.world.export_disk(handle, &super::disks::disk_key(disk))
     }
 
     async fn send(&self, handle: &Handle, params: &MigrationParams) -> Result<Streams> {

@@ -112,7 +112,7 @@ pub(super) struct SimDrive {
 
 impl SimDrive {
     pub fn of(drive: &Drive) -> (PathBuf, Self) {
-        (drive.path.clone(), Self { size: Size(0), limits: drive.limits })
+        (super::disks::disk_key(&drive.source), Self { size: Size(0), limits: drive.limits })
     }
 }
 

@@ -83,7 +83,7 @@ impl PeerClient for Caller {
         let pools = self.reach(node, |machines| &machines.pools)?;
         let (uid, spec) = (Uuid::nil(), PoolSpec::default());
         let opening = Opening { name: pool, uid, spec: &spec, node: node.as_str() };
-        pools.open(&opening).await?.send_image(image).await
+        pools.open(&opening).await?.require_images()?.send_image(image).await
     }
 
     async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>> {

@@ -9,12 +9,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt;
 use novacron_agent::storage::pool::{
-    ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, Opening, Part,
-    PoolExportRequest, PoolVolumeRequest, Progress, Source,
+    ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, ImageStore, Opening, Part,
+    PoolExportRequest, PoolVolumeRequest, Progress, Source, VolumeClones, VolumeExports,
+    VolumeStore, VolumeTransfers,
 };
 use novacron_agent::{Pool, Pools};
 use novacron_driver::Boot;
 use novacron_driver_sim::{SimDisk, SimWorld};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::image::{ImageContent, ImageFormat, ImageKind, Uploaded};
 use novacron_model::storage::pool::PoolUsage;
 use novacron_model::storage::volume::DiskFormat;
@@ -271,6 +273,21 @@ impl Pool for SimPool {
         })
     }
 
+    fn volumes(&self) -> &dyn VolumeStore {
+        self
+    }
+
+    fn images(&self) -> Option<&dyn ImageStore> {
+        Some(self)
+    }
+
+    async fn release_pool(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl VolumeStore for SimPool {
     async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()> {
         self.all.check_space()?;
         let mut state = self.all.lock();
@@ -280,35 +297,15 @@ impl Pool for SimPool {
         Ok(())
     }
 
-    async fn ensure_copy(
-        &self,
-        volume: &PoolVolumeRequest,
-        original: &CopySource,
-        progress: Progress,
-    ) -> Result<()> {
-        if self.all.lock().volumes.contains_key(&volume.uid) {
-            return Ok(());
-        }
-        let _reading = Reading::begin(&self.all, *original);
-        for step in 0..STEPS {
-            self.volume(original.uid, volume.format).await?;
-            progress(Live::at(steps::COPY_DISK, volume.size.0 / STEPS * step, volume.size.0));
-            tokio::time::sleep(STEP).await;
-            self.all.check_space()?;
-        }
-        let size = volume.size.max(self.all.size(original.uid));
-        self.ensure_volume(&PoolVolumeRequest { size, ..volume.clone() }).await
-    }
-
-    async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf> {
+    async fn source(&self, uid: Uuid, format: DiskFormat) -> Result<DiskSource> {
         if !self.all.lock().volumes.contains_key(&uid) {
             return Err(Error::unavailable(format!("the file of volume {uid} is gone")));
         }
-        Ok(self.path_of(uid, format))
+        Ok(DiskSource::File(self.path_of(uid, format)))
     }
 
     async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes> {
-        self.volume(uid, format).await?;
+        self.source(uid, format).await?;
         let now = self.all.size(uid);
         if now < size {
             self.all.check_space()?;
@@ -332,13 +329,6 @@ impl Pool for SimPool {
         Err(Error::conflict("the disk was opened under a later epoch"))
     }
 
-    async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content> {
-        self.volume(export.uid, export.format).await?;
-        self.all.check_space()?;
-        let bytes = format!("volume {} as {}", export.uid, export.into.as_str());
-        Ok(content(bytes.into()))
-    }
-
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
         Ok(Bytes(self.all.lock().volumes.get(&uid).map_or(0, |size| size.0 / 10)))
     }
@@ -358,8 +348,57 @@ impl Pool for SimPool {
         Ok(())
     }
 
+    fn clones(&self) -> Option<&dyn VolumeClones> {
+        Some(self)
+    }
+
+    fn exports(&self) -> Option<&dyn VolumeExports> {
+        Some(self)
+    }
+
+    fn transfers(&self) -> Option<&dyn VolumeTransfers> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl VolumeClones for SimPool {
+    async fn ensure_copy(
+        &self,
+        volume: &PoolVolumeRequest,
+        original: &CopySource,
+        progress: Progress,
+    ) -> Result<()> {
+        if self.all.lock().volumes.contains_key(&volume.uid) {
+            return Ok(());
+        }
+        let _reading = Reading::begin(&self.all, *original);
+        for step in 0..STEPS {
+            self.source(original.uid, volume.format).await?;
+            progress(Live::at(steps::COPY_DISK, volume.size.0 / STEPS * step, volume.size.0));
+            tokio::time::sleep(STEP).await;
+            self.all.check_space()?;
+        }
+        let size = volume.size.max(self.all.size(original.uid));
+        self.ensure_volume(&PoolVolumeRequest { size, ..volume.clone() }).await
+    }
+}
+
+#[async_trait]
+impl VolumeExports for SimPool {
+    async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content> {
+        self.source(export.uid, export.format).await?;
+        self.all.check_space()?;
+        let bytes = format!("volume {} as {}", export.uid, export.into.as_str());
+        Ok(content(bytes.into()))
+    }
+}
+
+#[async_trait]
+impl VolumeTransfers for SimPool {
     async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream> {
-        let path = self.volume(uid, format).await?;
+        self.source(uid, format).await?;
+        let path = self.path_of(uid, format);
         let disk = self.all.world.as_ref().map(|world| world.disk(&path)).unwrap_or_default();
         let payload: VolumePayload = (self.all.size(uid), disk);
         let payload =
@@ -408,7 +447,10 @@ impl Pool for SimPool {
         let is_by_this = self.all.lock().incoming.get(&uid) == Some(&migration);
         if is_by_this { self.delete_volume(uid).await } else { Ok(()) }
     }
+}
 
+#[async_trait]
+impl ImageStore for SimPool {
     async fn receive(
         &self,
         image: &ImageRequest,
@@ -571,10 +613,6 @@ impl Pool for SimPool {
 
     async fn read(&self, file: &Path) -> Result<Content> {
         Ok(content(file.display().to_string().into()))
-    }
-
-    async fn release_pool(&self) -> Result<()> {
-        Ok(())
     }
 }
 

@@ -132,7 +132,7 @@ impl Attempt<'_> {
 
     fn capture_request(&self, new: BitmapName, disks: &[SourceDisk], bases: &[Base]) -> Capture {
         let disk = |(disk, base): (&SourceDisk, &Base)| CaptureDisk {
-            file: disk.file.clone(),
+            layers: disk.layers.clone(),
             size: disk.volume.spec.size,
             base_bitmap: match base {
                 Base::Bitmap(name) => Some(name.encode()),

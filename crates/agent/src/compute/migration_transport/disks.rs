@@ -136,7 +136,8 @@ async fn send_each_file(
     };
     for file in files {
         let mut connection = target.connect(StreamKind::File(file.uid)).await?;
-        let mut content = file.pool.send_volume(file.uid, file.format).await?;
+        let mut content =
+            file.pool.volumes().require_transfers()?.send_volume(file.uid, file.format).await?;
         while let Some(chunk) = content.next().await {
             let chunk = chunk?;
             connection.write_all(&chunk).await.map_err(broken)?;
@@ -176,8 +177,8 @@ async fn export_disk(
 ) -> Result<Box<dyn GuestStream>> {
     let unsupported = || Error::unsupported("this node's driver does not support migration");
     let capability = node.config.hypervisor.migration().ok_or_else(unsupported)?;
-    let path = storage_migration::path(node, key, vm, disk).await?;
-    capability.export_disk(&incoming_process(node, vm).await?, &path).await
+    let source = storage_migration::source(node, key, vm, disk).await?;
+    capability.export_disk(&incoming_process(node, vm).await?, &source).await
 }
 
 /// Receives a disk file from node `from`, if its VM is expected.

@@ -11,7 +11,6 @@
 //! pre-copy, that stops the target's process and the guest continues on the source. In post-copy,
 //! both sides wait, and the source reconnects for as long as it serves memory.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +21,7 @@ use novacron_driver::{
 };
 use novacron_driver::{Handle, Hypervisor};
 use novacron_model::compute::vm::{Migration, MigrationStats};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Code, Error, Name, Result};
 use novacron_store::Key;
 use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -57,7 +57,7 @@ pub(crate) fn send_memory(
     key: &Key,
     migration: &Migration,
     (handle, params): (Handle, MigrationParams),
-    disks: Vec<(Uuid, PathBuf)>,
+    disks: Vec<(Uuid, DiskSource)>,
     seeded: MigrationStats,
 ) {
     let source = Source::begin(node, key, migration, handle);
@@ -100,14 +100,14 @@ impl Source {
     async fn send_guest(
         &self,
         params: &MigrationParams,
-        disks: &[(Uuid, PathBuf)],
+        disks: &[(Uuid, DiskSource)],
         seeded: MigrationStats,
     ) -> Result<MigrationStats> {
         let capability = migration_capability(&*self.hypervisor)?;
         let mut mirrors = Mirrors::begin();
-        for (disk, path) in disks {
+        for (disk, source) in disks {
             let remote = self.target.connect(StreamKind::Disk(*disk)).await?;
-            mirrors.add(capability.mirror(&self.handle, params.id, path).await?, remote).await?;
+            mirrors.add(capability.mirror(&self.handle, params.id, source).await?, remote).await?;
         }
         let before = mirrors.wait_in_sync(&*self.hypervisor, &self.handle).await?.after(seeded);
         let rest = async {

@@ -22,7 +22,7 @@ pub(super) async fn record(
     for volume in machine::volumes(state, key, disks)? {
         let pool =
             node.pool(state, storage_migration::pool_here(node, vm, &volume).as_str()).await?;
-        let result = pool.claim(volume.meta.uid, &claim_of(vm)).await;
+        let result = pool.volumes().claim(volume.meta.uid, &claim_of(vm)).await;
         result.map_err(|error| with_volume_name(&volume, error))?;
     }
     Ok(())
@@ -34,7 +34,7 @@ pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key, vm: &Object<
     for volume in machine::volumes(state, key, &vm.spec.disks)? {
         let pool =
             node.pool(state, storage_migration::pool_here(node, vm, &volume).as_str()).await?;
-        let checked = pool.check_claim(volume.meta.uid, &claim_of(vm)).await;
+        let checked = pool.volumes().check_claim(volume.meta.uid, &claim_of(vm)).await;
         checked.map_err(|error| with_volume_name(&volume, error))?;
     }
     Ok(())

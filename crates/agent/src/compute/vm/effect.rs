@@ -232,7 +232,7 @@ async fn restore(context: EffectContext<'_>, name: &str) -> Result<()> {
     // A restore shrinks a disk to its size at the time of the snapshot.
     for volume in machine::volumes(state, key, &disks)? {
         let pool = node.pool(state, volume.spec.pool.as_str()).await?;
-        pool.grow_volume(volume.meta.uid, volume.spec.format, volume.spec.size).await?;
+        pool.volumes().grow_volume(volume.meta.uid, volume.spec.format, volume.spec.size).await?;
     }
     Ok(())
 }

@@ -82,8 +82,10 @@ impl Firmware<'_> {
             return Ok(());
         }
         let pool = node.pool(state, image.spec.pool.as_str()).await?;
-        let Some(file) = pool.image(image.meta.uid).await?.firmware else { return Ok(()) };
-        let content = pool.read(&file).await?.bytes;
+        let Some(file) = pool.require_images()?.image(image.meta.uid).await?.firmware else {
+            return Ok(());
+        };
+        let content = pool.require_images()?.read(&file).await?.bytes;
         let archive: Vec<u8> = content.map_ok(|chunk| chunk.to_vec()).try_concat().await?;
         driver.write(vm.meta.uid, &archive).await
     }

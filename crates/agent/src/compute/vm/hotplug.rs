@@ -25,8 +25,8 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
     match change {
         LiveChange::Attach(disk) => attach(context, hotplug, disk).await,
         LiveChange::Detach(disk) => {
-            let path = machine::disk_path(node, state, key, disk).await?;
-            hotplug.detach(live_handle(context)?, &path).await
+            let source = machine::disk_source(node, state, key, disk).await?;
+            hotplug.detach(live_handle(context)?, &source).await
         }
         LiveChange::Medium(cdrom) => {
             let drive = machine::cdrom(node, state, key, &vm.spec, cdrom).await?;

@@ -7,6 +7,7 @@ use novacron_driver::{Boot, CdromDrive, Drive, Forward, NicPort, PRIVILEGED_PORT
 use novacron_driver::{HotplugSlots, Machine};
 use novacron_model::compute::host_device;
 use novacron_model::compute::vm::{Cdrom, Cpu, Disk, Hardware, Nic, PortForward, Runtime, VmSpec};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::image::ImageKind;
 use novacron_model::{Error, Image, Name, Network, Object, Result, Vm, Volume, network};
 use novacron_store::{Key, Snapshot, object};
@@ -207,7 +208,7 @@ pub(super) async fn cdrom(
 async fn iso(node: &Node, state: &Snapshot, key: &Key, name: &str) -> Result<PathBuf> {
     let image = object::expect::<Image>(state, Some(project_of(key)?), name)?;
     let pool = node.pool(state, image.spec.pool.as_str()).await?;
-    let files = pool.image(image.meta.uid).await?;
+    let files = pool.require_images()?.image(image.meta.uid).await?;
     files.iso.ok_or_else(|| Error::conflict(format!("image \"{name}\" is not an ISO image")))
 }
 
@@ -244,24 +245,24 @@ pub(super) async fn drive(
         serial: disk.name.as_str().chars().take(20).collect(),
         bus: disk.bus.unwrap_or_else(|| vm.spec.preset.disk_bus()),
         boot_index: boot_index(&vm.spec, disk.name.as_str()),
-        path: pool.volume(volume.meta.uid, format).await?,
+        source: pool.volumes().source(volume.meta.uid, format).await?,
         format,
-        backing: backing.map(|disk| (disk.path, disk.format)),
+        backing: backing.map(|disk| (DiskSource::File(disk.path), disk.format)),
+        read_only: false,
         limits: volume.spec.limits.unwrap_or_default(),
         shared,
     })
 }
 
-/// The path of a disk's file.
-pub(super) async fn disk_path(
+pub(super) async fn disk_source(
     node: &Node,
     state: &Snapshot,
     key: &Key,
     disk: &Disk,
-) -> Result<PathBuf> {
+) -> Result<DiskSource> {
     let volume = volume_of(state, key, disk)?;
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
-    pool.volume(volume.meta.uid, volume.spec.format).await
+    pool.volumes().source(volume.meta.uid, volume.spec.format).await
 }
 
 async fn boot(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<Boot> {
@@ -274,7 +275,7 @@ async fn boot(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Resu
         return Ok(Boot::Firmware);
     }
     let pool = node.pool(state, image.spec.pool.as_str()).await?;
-    Ok(pool.image(image.meta.uid).await?.boot)
+    Ok(pool.require_images()?.image(image.meta.uid).await?.boot)
 }
 
 async fn cidata(node: &Node, key: &Key, vm: &Object<Vm>) -> Result<Option<PathBuf>> {

@@ -116,7 +116,7 @@ pub(super) async fn send(context: EffectContext<'_>) -> Result<()> {
     migration_capability(node)?;
     let mut disks = Vec::with_capacity(files.len());
     for file in &files {
-        disks.push((file.uid, file.pool.volume(file.uid, file.format).await?));
+        disks.push((file.uid, file.pool.volumes().source(file.uid, file.format).await?));
     }
     let longest = migration.max_downtime_ms.saturating_sub(SWITCHOVER_MS).max(1);
     let pause = migration.pause_ms.map_or(longest, |pause| pause.clamp(1, longest));

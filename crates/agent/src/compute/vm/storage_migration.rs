@@ -1,9 +1,9 @@
 //! Storage migration: manages the files of a migrating VM's local disks on both nodes.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use novacron_model::compute::vm::{LeftoverFile, MigratingDisk, Migration};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Name, Object, Result, Vm, Volume, key};
 use novacron_storage::ReceiveMode;
@@ -37,8 +37,8 @@ pub(super) async fn files(
         let pool = node.pool(state, disk.pool.as_str()).await?;
         let (uid, format) = (disk.uid, volume.spec.format);
         // Fail if the file is missing on this node.
-        pool.volume(uid, format).await?;
-        let used = pool.volume_used(uid).await?;
+        pool.volumes().source(uid, format).await?;
+        let used = pool.volumes().volume_used(uid).await?;
         files.push(DiskFile { uid, format, pool, used, snapshots: disk.snapshots });
     }
     Ok(files)
@@ -55,7 +55,7 @@ pub(super) async fn create_disks(
     for disk in migration.disks.iter().filter(|disk| !disk.snapshots) {
         let (pool, request) = volume_request(node, state, key, migration, disk).await?;
         prepare_incoming(node, pool.as_ref(), migration, disk).await?;
-        pool.ensure_volume(&request).await?;
+        pool.volumes().ensure_volume(&request).await?;
     }
     Ok(())
 }
@@ -73,7 +73,7 @@ pub(crate) async fn receive_disk(
     let (pool, request) = volume_request(node, &state, key, migration, disk).await?;
     prepare_incoming(node, pool.as_ref(), migration, disk).await?;
     let keep = if migration.still { ReceiveMode::All } else { ReceiveMode::Snapshots };
-    pool.receive_volume(&request, content, keep).await
+    pool.volumes().require_transfers()?.receive_volume(&request, content, keep).await
 }
 
 /// Prepares for an incoming disk. Only the remains of an earlier attempt may be replaced, because
@@ -84,19 +84,25 @@ async fn prepare_incoming(
     migration: &Migration,
     disk: &MigratingDisk,
 ) -> Result<()> {
-    pool.prepare_incoming(disk.uid, migration.task).await.map_err(|error| {
+    let transfers = pool.volumes().require_transfers()?;
+    transfers.prepare_incoming(disk.uid, migration.task).await.map_err(|error| {
         let (name, volume) = (node.name(), &disk.volume);
         let message = format!("node \"{name}\" refused volume \"{volume}\": {}", error.message);
         Error { message, ..error }
     })
 }
 
-/// The local path of an incoming disk.
-pub(crate) async fn path(node: &Node, key: &Key, vm: &Object<Vm>, disk: Uuid) -> Result<PathBuf> {
+/// The local source of an incoming disk.
+pub(crate) async fn source(
+    node: &Node,
+    key: &Key,
+    vm: &Object<Vm>,
+    disk: Uuid,
+) -> Result<DiskSource> {
     let state = node.store.snapshot();
     let (migration, disk) = migrating_disk(vm, disk)?;
     let pool = node.pool(&state, migration.pool_of(disk).as_str()).await?;
-    pool.volume(disk.uid, volume(&state, key, disk)?.spec.format).await
+    pool.volumes().source(disk.uid, volume(&state, key, disk)?.spec.format).await
 }
 
 /// Removes the disks that a rolled-back migration created here.
@@ -107,7 +113,7 @@ pub(super) async fn discard_incoming(
 ) -> Result<()> {
     for copy in migration.target_files() {
         let pool = node.pool(state, copy.pool.as_str()).await?;
-        pool.discard_incoming(copy.volume, migration.task).await?;
+        pool.volumes().require_transfers()?.discard_incoming(copy.volume, migration.task).await?;
     }
     Ok(())
 }
@@ -118,7 +124,8 @@ pub(super) async fn remove(node: &Node, files: &[LeftoverFile]) -> Result<()> {
     let state = node.store.snapshot();
     for file in files {
         if !is_wanted(node, &state, file) {
-            node.pool(&state, file.pool.as_str()).await?.delete_volume(file.volume).await?;
+            let pool = node.pool(&state, file.pool.as_str()).await?;
+            pool.volumes().delete_volume(file.volume).await?;
         }
     }
     Ok(())

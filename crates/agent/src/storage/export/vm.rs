@@ -110,15 +110,16 @@ impl ExportContext<'_> {
     /// The kernel that the VM boots directly instead of firmware, if any.
     async fn kernel(&self, image: &Object<Image>) -> Result<Option<Kernel>> {
         let pool = self.node.pool(self.state, image.spec.pool.as_str()).await?;
-        let Boot::Kernel { kernel, initrd, cmdline } = pool.image(image.meta.uid).await?.boot
+        let Boot::Kernel { kernel, initrd, cmdline } =
+            pool.require_images()?.image(image.meta.uid).await?.boot
         else {
             return Ok(None);
         };
         let initrd = match initrd {
-            Some(initrd) => Some(part(pool.read(&initrd).await?)),
+            Some(initrd) => Some(part(pool.require_images()?.read(&initrd).await?)),
             None => None,
         };
-        let kernel = part(pool.read(&kernel).await?);
+        let kernel = part(pool.require_images()?.read(&kernel).await?);
         Ok(Some(Kernel { kernel, initrd, cmdline }))
     }
 }

@@ -221,7 +221,8 @@ async fn remove(
 ) -> Result<()> {
     let Some(own) = own else { return Ok(()) };
     let state = node.store.snapshot();
-    node.pool(&state, image.spec.pool.as_str()).await?.delete_image(image.meta.uid).await?;
+    let pool = node.pool(&state, image.spec.pool.as_str()).await?;
+    pool.require_images()?.delete_image(image.meta.uid).await?;
     node.progress.clear(image.meta.uid);
     let section = key::section(slot.object_key().as_str(), &format!("{COPIES}/{}", own.node));
     commit(node, slot.object_key(), novacron_store::Txn::new().delete(section)).await
@@ -244,7 +245,11 @@ async fn fetch(
     for source in sources(node, image) {
         let files = node.config.peers.image(&source, name, uid).await;
         let adopted = match files {
-            Ok(files) => pool.receive_image(&request, stored, files, progress(node, uid)).await,
+            Ok(files) => {
+                pool.require_images()?
+                    .receive_image(&request, stored, files, progress(node, uid))
+                    .await
+            }
             Err(error) => Err(error),
         };
         match adopted {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::StreamExt;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::image::{ImageContent, Uploaded};
 use novacron_model::storage::pool::PoolUsage;
 use novacron_model::storage::volume::DiskFormat;
@@ -21,8 +22,9 @@ use tokio_util::io::ReaderStream;
 use uuid::Uuid;
 
 use super::{
-    ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, Opening, Part, Pool,
-    PoolExportRequest, PoolVolumeRequest, Pools, Progress, Source,
+    ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, ImageStore, Opening, Part,
+    Pool, PoolExportRequest, PoolVolumeRequest, Pools, Progress, Source, VolumeClones,
+    VolumeExports, VolumeStore, VolumeTransfers,
 };
 
 /// Read size in bytes. Each read is handed to another thread, so few large reads are faster.
@@ -106,27 +108,28 @@ impl Pool for Dir {
         Ok(PoolUsage { path, total: usage.total, free: usage.free, error: None, mount })
     }
 
+    fn volumes(&self) -> &dyn VolumeStore {
+        self
+    }
+
+    fn images(&self) -> Option<&dyn ImageStore> {
+        Some(self)
+    }
+
+    async fn release_pool(&self) -> Result<()> {
+        self.pool.release_pool().await
+    }
+}
+
+#[async_trait]
+impl VolumeStore for Dir {
     async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()> {
         let PoolVolumeRequest { uid, size, format, image } = volume.clone();
         self.pool.ensure_volume(&VolumeRequest { uid, format, size, base: image }).await.map(drop)
     }
 
-    async fn ensure_copy(
-        &self,
-        volume: &PoolVolumeRequest,
-        original: &CopySource,
-        progress: Progress,
-    ) -> Result<()> {
-        let PoolVolumeRequest { uid, size, format, image } = volume.clone();
-        let request = VolumeRequest { uid, format, size, base: image };
-        let mut on_progress = |percent: u64| {
-            progress(Live::at(step::COPY_DISK, size.0 / 100 * percent, size.0));
-        };
-        self.pool.ensure_copy(&request, original, &mut on_progress).await.map(drop)
-    }
-
-    async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf> {
-        self.pool.volume(uid, format).await
+    async fn source(&self, uid: Uuid, format: DiskFormat) -> Result<DiskSource> {
+        self.pool.volume(uid, format).await.map(DiskSource::File)
     }
 
     async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes> {
@@ -141,13 +144,6 @@ impl Pool for Dir {
         self.pool.check_claim(uid, claim).await
     }
 
-    async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content> {
-        let PoolExportRequest { uid, format, backing, snapshot, into } = export.clone();
-        let request = ExportRequest { volume: uid, format, backing, snapshot, into };
-        let Exported { file, size } = self.pool.export_volume(&request).await?;
-        Ok(Content { size, bytes: stream_file(file) })
-    }
-
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
         self.pool.volume_usage(uid).await
     }
@@ -156,6 +152,48 @@ impl Pool for Dir {
         self.pool.delete_volume(uid).await
     }
 
+    fn clones(&self) -> Option<&dyn VolumeClones> {
+        Some(self)
+    }
+
+    fn exports(&self) -> Option<&dyn VolumeExports> {
+        Some(self)
+    }
+
+    fn transfers(&self) -> Option<&dyn VolumeTransfers> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl VolumeClones for Dir {
+    async fn ensure_copy(
+        &self,
+        volume: &PoolVolumeRequest,
+        original: &CopySource,
+        progress: Progress,
+    ) -> Result<()> {
+        let PoolVolumeRequest { uid, size, format, image } = volume.clone();
+        let request = VolumeRequest { uid, format, size, base: image };
+        let mut on_progress = |percent: u64| {
+            progress(Live::at(step::COPY_DISK, size.0 / 100 * percent, size.0));
+        };
+        self.pool.ensure_copy(&request, original, &mut on_progress).await.map(drop)
+    }
+}
+
+#[async_trait]
+impl VolumeExports for Dir {
+    async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content> {
+        let PoolExportRequest { uid, format, backing, snapshot, into } = export.clone();
+        let request = ExportRequest { volume: uid, format, backing, snapshot, into };
+        let Exported { file, size } = self.pool.export_volume(&request).await?;
+        Ok(Content { size, bytes: stream_file(file) })
+    }
+}
+
+#[async_trait]
+impl VolumeTransfers for Dir {
     async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream> {
         self.pool.send_volume(uid, format).await
     }
@@ -178,7 +216,10 @@ impl Pool for Dir {
     async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
         self.pool.discard_incoming(uid, migration).await
     }
+}
 
+#[async_trait]
+impl ImageStore for Dir {
     async fn receive(
         &self,
         image: &ImageRequest,
@@ -278,10 +319,6 @@ impl Pool for Dir {
         };
         let aborted = |error| Error::internal(format!("a pool operation was aborted: {error}"));
         tokio::task::spawn_blocking(open).await.map_err(aborted)?
-    }
-
-    async fn release_pool(&self) -> Result<()> {
-        self.pool.release_pool().await
     }
 }
 

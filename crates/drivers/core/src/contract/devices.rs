@@ -1,9 +1,8 @@
 //! Contract tests for the `hotplug` capability. Cases that need a cooperating guest are in the
 //! drivers' own tests.
 
-use std::path::Path;
-
 use novacron_model::compute::vm::{DiskBus, NicModel, Protocol};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::IoLimits;
 use novacron_model::{Bytes, Code};
 
@@ -19,10 +18,10 @@ fn extra_drive(fixture: &dyn Fixture, serial: &str) -> Drive {
     Drive { serial: serial.to_owned(), boot_index: 2, ..fixture.machine().drives.remove(0) }
 }
 
-/// Whether the guest has a drive backed by this file. Only an attached drive can be resized.
-async fn has_drive(driver: &dyn Hypervisor, handle: &Handle, path: &Path) -> bool {
+/// Whether the guest has this drive. Only an attached drive can be resized.
+async fn has_drive(driver: &dyn Hypervisor, handle: &Handle, disk: &DiskSource) -> bool {
     let resize = driver.online_resize().expect("the online resize capability");
-    resize.grow(handle, path, Bytes(0)).await.expect("the guest responds").is_some()
+    resize.grow(handle, disk, Bytes(0)).await.expect("the guest responds").is_some()
 }
 
 pub async fn disk_is_hotplugged(fixture: &dyn Fixture) {
@@ -32,10 +31,10 @@ pub async fn disk_is_hotplugged(fixture: &dyn Fixture) {
     let data = extra_drive(fixture, "data");
     let limits = IoLimits { iops: Some(100), bandwidth: Some(Bytes::mib(1)) };
     let limited = Drive { limits, ..data.clone() };
-    assert!(!has_drive(&*driver, &handle, &data.path).await);
+    assert!(!has_drive(&*driver, &handle, &data.source).await);
     for drive in [&data, &data, &limited] {
         hotplug(&*driver).attach(&handle, drive).await.expect("a free slot");
-        assert!(has_drive(&*driver, &handle, &data.path).await);
+        assert!(has_drive(&*driver, &handle, &data.source).await);
     }
     // The hotplugged disk behaves like any other, even after a daemon restart.
     drop(driver);
@@ -44,8 +43,8 @@ pub async fn disk_is_hotplugged(fixture: &dyn Fixture) {
     let both = [machine.drives[0].clone(), data.clone()];
     let tag = uuid::Uuid::now_v7();
     super::snapshots(&*driver).take(Some(&handle), &both, tag).await.expect("a snapshot");
-    hotplug(&*driver).limit(&handle, &data.path, limits).await.expect("limits");
-    hotplug(&*driver).limit(&handle, &data.path, IoLimits::default()).await.expect("no limits");
+    hotplug(&*driver).limit(&handle, &data.source, limits).await.expect("limits");
+    hotplug(&*driver).limit(&handle, &data.source, IoLimits::default()).await.expect("no limits");
     cleanup(&*driver, &handle).await;
     let result = hotplug(&*driver).attach(&handle, &data).await;
     assert_eq!(result.expect_err("no guest").code, Code::Conflict);
@@ -59,14 +58,14 @@ pub async fn rejected_hotplug_leaves_guest_unchanged(fixture: &dyn Fixture) {
     let sata = Drive { bus: DiskBus::Sata, ..data.clone() };
     let refused = hotplug(&*driver).attach(&handle, &sata).await;
     assert_eq!(refused.expect_err("hotplugged a SATA disk").code, Code::Unsupported);
-    assert!(!has_drive(&*driver, &handle, &data.path).await);
+    assert!(!has_drive(&*driver, &handle, &data.source).await);
     // Detaching or limiting a drive that the guest does not have is a no-op.
     for _ in 0..2 {
-        hotplug(&*driver).detach(&handle, &data.path).await.expect("detach is idempotent");
+        hotplug(&*driver).detach(&handle, &data.source).await.expect("detach is idempotent");
     }
-    let limit = hotplug(&*driver).limit(&handle, &data.path, IoLimits::default()).await;
+    let limit = hotplug(&*driver).limit(&handle, &data.source, IoLimits::default()).await;
     assert_eq!(limit, Ok(()));
-    assert!(has_drive(&*driver, &handle, &machine.drives[0].path).await);
+    assert!(has_drive(&*driver, &handle, &machine.drives[0].source).await);
     cleanup(&*driver, &handle).await;
 }
 
@@ -74,7 +73,7 @@ pub async fn cdrom_medium_changes_online(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let drive = |medium: Option<&Drive>| CdromDrive {
         name: "cd0".to_owned(),
-        medium: medium.map(|drive| drive.path.clone()),
+        medium: medium.and_then(|drive| drive.source.path().map(ToOwned::to_owned)),
         boot_index: 2,
     };
     let machine = Machine { cdroms: vec![drive(None)], ..fixture.machine() };

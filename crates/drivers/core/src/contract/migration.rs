@@ -120,12 +120,12 @@ pub async fn storage_migration_copies_disk(fixture: &dyn Fixture) {
     wait_for_serial(&*source, machine.uid, "guest is up", 1).await;
     let target_machine =
         Machine { drives: vec![target_host.empty_disk(&machine.drives[0])], ..machine.clone() };
-    let (source_path, into) = (&machine.drives[0].path, target_machine.drives[0].path.clone());
+    let (source_disk, into) = (&machine.drives[0].source, target_machine.drives[0].source.clone());
 
     // On the first attempt the connection breaks during the disk copy; the source keeps its disk.
     let waiting = start_incoming(&*target, &target_machine).await;
     let mirror =
-        async |id| migration(&*source).mirror(&handle, id, source_path).await.expect("mirror");
+        async |id| migration(&*source).mirror(&handle, id, source_disk).await.expect("mirror");
     let export = migration(&*target).export_disk(&waiting, &into).await.expect("export_disk");
     drop((mirror(Uuid::now_v7()).await, export));
     target.destroy(&waiting).await.expect("destroy");

@@ -88,7 +88,7 @@ impl Guest {
         disk: &CaptureDisk,
         capture: &Capture,
     ) -> Result<()> {
-        let persistent = disk.file.format == DiskFormat::Qcow2;
+        let persistent = disk.layers.format == DiskFormat::Qcow2;
         let bitmap = json!({"node": node, "name": capture.new_bitmap, "persistent": persistent});
         self.call("block-dirty-bitmap-add", bitmap).await?;
         self.add_scratch(node, capture).await?;

@@ -7,7 +7,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures::FutureExt;
-use novacron_driver::backup::{CaptureDisk, DiskExport, DiskFile, DiskWriter, NbdExport};
+use novacron_driver::backup::{CaptureDisk, DiskExport, DiskLayers, DiskWriter, NbdExport};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Error, Result};
 use novacron_storage::qemu_img::die_with;
 use novacron_storage::{io_error, layers, qcow2};
@@ -33,7 +34,7 @@ pub(super) async fn export(
     // The directory's own path may be too long for a socket.
     command.current_dir(run.path()).arg(format!("--socket=/proc/self/cwd/{SOCKET}"));
     command.args(disk.base_bitmap.iter().map(|name| format!("--bitmap={name}")));
-    command.args(["--read-only", "--image-opts"]).arg(image_options(&disk.file)?);
+    command.args(["--read-only", "--image-opts"]).arg(image_options(&disk.layers)?);
     let mut child = spawn(command.stdin(Stdio::null()), "qemu-nbd")?;
     let deadline = Instant::now() + START_TIMEOUT;
     let stream = loop {
@@ -43,7 +44,7 @@ pub(super) async fn export(
         if Instant::now() > deadline || !matches!(child.try_wait(), Ok(None)) {
             // It has usually exited already.
             let _ = child.start_kill();
-            wait(child, &disk.file.path).await?;
+            wait(child, &disk.layers.source).await?;
             return Err(Error::unavailable("qemu-nbd exited without exporting the disk"));
         }
         sleep(POLL_INTERVAL).await;
@@ -58,7 +59,7 @@ pub(super) async fn export(
     })
 }
 
-pub(super) fn write(qemu_img: &Path, disk: &DiskFile, is_empty: bool) -> Result<DiskWriter> {
+pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter> {
     let no_pair = |error| Error::internal(format!("no socket pair for a restore: {error}"));
     let (local, remote) = UnixStream::pair().map_err(no_pair)?;
     let remote = OwnedFd::from(remote.into_std().map_err(no_pair)?);
@@ -67,20 +68,25 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskFile, is_empty: bool) -> Result<
     command.args(["convert", "-n", "-W", "-t", "writeback", "--image-opts", "--target-image-opts"]);
     command.args(is_empty.then_some("--target-is-zero"));
     command.arg("driver=nbd,server.type=fd,server.str=0").arg(image_options(disk)?);
-    let (child, path) = (spawn(command.stdin(remote), "qemu-img")?, disk.path.clone());
-    let done = async move {
-        wait(child, &path).await?;
-        // `qemu-img` ignores errors of its final flush.
-        let file = tokio::fs::File::open(&path).await.map_err(io_error::at(&path, "open"))?;
-        file.sync_all().await.map_err(io_error::at(&path, "write"))
-    };
+    let (child, source) = (spawn(command.stdin(remote), "qemu-img")?, disk.source.clone());
+    let done = async move { finish_writing(child, &source).await };
     Ok(DiskWriter { stream: Box::new(local), done: done.boxed() })
 }
 
-fn image_options(disk: &DiskFile) -> Result<String> {
-    qcow2::check_names((&disk.path, disk.format), disk.backing.is_some())?;
-    let backing = disk.backing.as_ref().map(|(path, format)| (path.as_path(), *format));
-    Ok(layers::options((&disk.path, disk.format), backing))
+async fn finish_writing(child: Child, disk: &DiskSource) -> Result<()> {
+    wait(child, disk).await?;
+    // `qemu-img` ignores errors of its final flush.
+    let Some(path) = disk.path() else { return Ok(()) };
+    let file = tokio::fs::File::open(path).await.map_err(io_error::at(path, "open"))?;
+    file.sync_all().await.map_err(io_error::at(path, "write"))
+}
+
+fn image_options(disk: &DiskLayers) -> Result<String> {
+    if let Some(path) = disk.source.path() {
+        qcow2::check_names((path, disk.format), disk.backing.is_some())?;
+    }
+    let backing = disk.backing.as_ref().map(|(source, format)| (source, *format));
+    layers::source_options((&disk.source, disk.format), backing)
 }
 
 fn spawn(command: &mut Command, program: &str) -> Result<Child> {
@@ -91,14 +97,14 @@ fn spawn(command: &mut Command, program: &str) -> Result<Child> {
     })
 }
 
-async fn wait(child: Child, disk: &Path) -> Result<()> {
+async fn wait(child: Child, disk: &DiskSource) -> Result<()> {
     let output = child.wait_with_output().await;
     let output = output.map_err(|error| Error::internal(format!("a disk tool failed: {error}")))?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
         Ok(())
-    } else if io_error::is_no_space(&stderr) {
-        Err(io_error::full(disk))
+    } else if let Some(path) = disk.path().filter(|_| io_error::is_no_space(&stderr)) {
+        Err(io_error::full(path))
     } else {
         let reason = stderr.lines().next().map_or_else(|| output.status.to_string(), str::to_owned);
         Err(Error::unavailable(reason))

@@ -3,8 +3,10 @@
 use std::path::Path;
 
 use novacron_model::compute::vm::DiskBus;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Error, Result};
+use novacron_storage::layers::protocol_node;
 use serde_json::{Value, json};
 
 use super::{Args, SPARE_PORTS, SPARE_SLOT, root_port, text};
@@ -130,16 +132,17 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
         "driver": drive.format.as_str(),
         "discard": "unmap",
         "detect-zeroes": "unmap",
-        "file": {
-            "driver": "file",
-            "node-name": format!("{node}-file"),
-            "filename": text(&drive.path)?,
-            "discard": "unmap",
-        },
+        "file": protocol_node(&drive.source)?,
     });
+    block["file"]["node-name"] = json!(format!("{node}-file"));
+    block["file"]["discard"] = json!("unmap");
+    if drive.read_only {
+        block["read-only"] = json!(true);
+        block["file"]["read-only"] = json!(true);
+    }
     match (&drive.backing, drive.format) {
-        (Some((path, format)), DiskFormat::Qcow2) => {
-            block["backing"] = backing(path, *format)?;
+        (Some((source, format)), DiskFormat::Qcow2) => {
+            block["backing"] = backing(source, *format)?;
         }
         // Never open a backing file that the file's header names.
         (None, DiskFormat::Qcow2) => block["backing"] = Value::Null,
@@ -185,12 +188,10 @@ pub(in super::super) fn medium_block(node: &str, path: &Path) -> Result<Value> {
     }))
 }
 
-fn backing(path: &Path, format: DiskFormat) -> Result<Value> {
-    let mut block = json!({
-        "driver": format.as_str(),
-        "read-only": true,
-        "file": {"driver": "file", "filename": text(path)?, "read-only": true},
-    });
+fn backing(source: &DiskSource, format: DiskFormat) -> Result<Value> {
+    let mut block =
+        json!({"driver": format.as_str(), "read-only": true, "file": protocol_node(source)?});
+    block["file"]["read-only"] = json!(true);
     if format == DiskFormat::Qcow2 {
         block["backing"] = Value::Null;
     }

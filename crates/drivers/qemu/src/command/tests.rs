@@ -1,6 +1,7 @@
 //! Tests of required and forbidden arguments on QEMU's command line.
 
 use novacron_model::compute::vm::{DiskBus, Firmware};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use uuid::Uuid;
@@ -41,9 +42,10 @@ fn drive(path: &str, backing: Option<(&str, DiskFormat)>) -> Drive {
         serial: "root".to_owned(),
         bus: DiskBus::Virtio,
         boot_index: 1,
-        path: path.into(),
+        source: DiskSource::File(path.into()),
         format: DiskFormat::Qcow2,
-        backing: backing.map(|(path, format)| (path.into(), format)),
+        backing: backing.map(|(path, format)| (DiskSource::File(path.into()), format)),
+        read_only: false,
         limits: IoLimits::default(),
         shared: false,
     }

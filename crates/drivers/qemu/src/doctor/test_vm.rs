@@ -10,6 +10,7 @@ use novacron_driver::{Boot, Drive, Hypervisor, Machine, NicPort};
 use novacron_model::compute::profile::ProfileSpec;
 use novacron_model::compute::vm::platform::PVPANIC_PCI;
 use novacron_model::compute::vm::{DiskBus, Firmware, NicModel, Platform, Preset};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
@@ -78,9 +79,10 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         serial: "root".to_owned(),
         bus: DiskBus::Virtio,
         boot_index: 1,
-        path: disk.to_owned(),
+        source: DiskSource::File(disk.to_owned()),
         format: DiskFormat::Raw,
         backing: None,
+        read_only: false,
         limits: IoLimits::default(),
         shared: false,
     };

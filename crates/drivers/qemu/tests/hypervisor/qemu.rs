@@ -10,6 +10,7 @@ use novacron_driver::contract::Fixture;
 use novacron_driver::{Boot, Drive, Handle, Hypervisor, Machine};
 use novacron_driver_qemu::{QemuConfig, QemuHypervisor};
 use novacron_model::compute::vm::{DiskBus, Firmware, Preset};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use rustix::process::{Pid, Signal, kill_process};
@@ -96,9 +97,10 @@ pub fn boot_disk(path: &Path) -> Drive {
         serial: "root".to_owned(),
         bus: DiskBus::Virtio,
         boot_index: 1,
-        path: path.to_owned(),
+        source: DiskSource::File(path.to_owned()),
         format: DiskFormat::Qcow2,
         backing: None,
+        read_only: false,
         limits: IoLimits::default(),
         shared: false,
     }
@@ -142,7 +144,7 @@ impl Fixture for Qemu {
         let path = self.data.join("empty.qcow2");
         let (create, size) = (["create", "-q", "-f", "qcow2"], DISK.to_string());
         run(Command::new("qemu-img").args(create).arg(&path).arg(size));
-        Drive { path, ..drive.clone() }
+        Drive { source: DiskSource::File(path), ..drive.clone() }
     }
 }
 

@@ -81,13 +81,13 @@ async fn running_guest_attaches_and_detaches_disks() {
     let wrote = guest.shell("echo kept | dd of=/dev/$(basename $(dirname $(grep -l data /sys/block/vd*/serial))) conv=fsync && echo yes").await;
     assert_eq!(wrote, "yes");
     // Disks that were present at boot can be detached too, except the first.
-    for path in [&data.path, &guest.machine.drives[1].path] {
-        guest.hotplug().detach(&guest.handle, path).await.unwrap();
-        guest.hotplug().detach(&guest.handle, path).await.unwrap();
+    for disk in [&data.source, &guest.machine.drives[1].source] {
+        guest.hotplug().detach(&guest.handle, disk).await.unwrap();
+        guest.hotplug().detach(&guest.handle, disk).await.unwrap();
     }
     guest.wait_for_disks("first").await;
-    assert!(starts_with(&data.path, b"kept").await, "the write reached the file");
-    let fixed = guest.hotplug().detach(&guest.handle, &guest.machine.drives[0].path).await;
+    assert!(starts_with(data.source.file().unwrap(), b"kept").await, "the write reached the file");
+    let fixed = guest.hotplug().detach(&guest.handle, &guest.machine.drives[0].source).await;
     assert_eq!(fixed.unwrap_err().code, Code::Unsupported);
     // The hotplug slot is free again.
     for serial in ["a", "b", "c", "d"] {
@@ -120,10 +120,10 @@ async fn detach_times_out_if_guest_ignores_unplug() {
     let hotplug = driver.hotplug().unwrap();
     hotplug.attach(&handle, &data).await.unwrap();
     for _ in 0..2 {
-        let kept = hotplug.detach(&handle, &data.path).await.unwrap_err();
+        let kept = hotplug.detach(&handle, &data.source).await.unwrap_err();
         assert_eq!(kept.code, Code::Timeout, "{kept}");
     }
-    let grown = driver.online_resize().unwrap().grow(&handle, &data.path, Bytes(0)).await;
+    let grown = driver.online_resize().unwrap().grow(&handle, &data.source, Bytes(0)).await;
     assert!(grown.unwrap().is_some(), "the disk is still attached");
     contract::cleanup(&*driver, &handle).await;
 }
@@ -139,8 +139,8 @@ async fn io_limit_throttles_disk() {
     let began = Instant::now();
     assert_eq!(guest.shell(write).await, "yes");
     assert!(began.elapsed() > Duration::from_secs(2), "{:?} for 80 writes", began.elapsed());
-    let path = &guest.machine.drives[0].path;
-    guest.hotplug().limit(&guest.handle, path, IoLimits::default()).await.unwrap();
+    let disk = &guest.machine.drives[0].source;
+    guest.hotplug().limit(&guest.handle, disk, IoLimits::default()).await.unwrap();
     let many = "dd if=/dev/zero of=/dev/vda bs=4k count=1000 oflag=direct && echo yes";
     let began = Instant::now();
     assert_eq!(guest.shell(many).await, "yes");
@@ -198,7 +198,7 @@ fn has_open(handle: &Handle, path: &Path) -> bool {
 async fn unreadable_medium_leaves_old_medium_inserted() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
-    let medium = drive(&qemu, "medium").path;
+    let medium = drive(&qemu, "medium").source.file().unwrap().to_owned();
     let cdrom_with = |medium: &Path| CdromDrive {
         name: "cd0".to_owned(),
         medium: Some(medium.to_owned()),
@@ -212,7 +212,7 @@ async fn unreadable_medium_leaves_old_medium_inserted() {
         assert!(hotplug.change_medium(&handle, &cdrom_with(&absent)).await.is_err());
         assert!(has_open(&handle, &medium), "the old medium is still open");
     }
-    let other = drive(&qemu, "other").path;
+    let other = drive(&qemu, "other").source.file().unwrap().to_owned();
     hotplug.change_medium(&handle, &cdrom_with(&other)).await.unwrap();
     assert!(has_open(&handle, &other) && !has_open(&handle, &medium));
     contract::cleanup(&*driver, &handle).await;

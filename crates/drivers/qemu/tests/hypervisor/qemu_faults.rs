@@ -13,6 +13,7 @@ use novacron_driver::{Drive, Duplex, Forward, Handle, Hypervisor, Machine, NicPo
 use novacron_driver_qemu::{QemuConfig, QemuHypervisor};
 use novacron_model::Code;
 use novacron_model::compute::vm::{DiskBus, NicModel, Protocol};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use rustix::process::{Pid, Signal, getuid, kill_process};
@@ -187,7 +188,9 @@ async fn full_disk_pauses_guest_until_space_is_freed() {
     driver.control().unwrap().resume(&handle).await.unwrap();
     contract::wait_for_serial(&*driver, machine.uid, "done", 1).await;
     contract::cleanup(&*driver, &handle).await;
-    run(Command::new("qemu-img").args(["check", "-q"]).arg(&machine.drives[0].path));
+    run(Command::new("qemu-img")
+        .args(["check", "-q"])
+        .arg(machine.drives[0].source.file().unwrap()));
 }
 
 #[tokio::test]
@@ -279,7 +282,7 @@ async fn start_errors_explain_missing_memory_or_disk() {
     let error = driver.ensure(&machine).await.unwrap_err();
     assert_eq!(error.code, Code::Exhausted, "{error}");
     let mut machine = qemu.machine();
-    machine.drives[0].path = qemu.data.join("missing.qcow2");
+    machine.drives[0].source = DiskSource::File(qemu.data.join("missing.qcow2"));
     let error = driver.ensure(&machine).await.unwrap_err();
     assert!(error.message.contains("missing.qcow2") && error.hint.is_some(), "{error:?}");
     let log = driver.log(machine.uid, 1 << 20).await.unwrap();
@@ -290,7 +293,7 @@ async fn start_errors_explain_missing_memory_or_disk() {
 async fn disk_with_external_data_file_is_rejected() {
     let qemu = Qemu::new();
     let machine = qemu.machine();
-    let disk = &machine.drives[0].path;
+    let disk = machine.drives[0].source.file().unwrap();
     let option = format!("data_file={}", disk.with_extension("key").display());
     let create = ["create", "-q", "-f", "qcow2", "-o", &option];
     crate::qemu::run(Command::new("qemu-img").args(create).arg(disk).arg("1M"));
@@ -303,11 +306,11 @@ async fn a_start_that_fails_leaves_no_tpm_behind() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let mut machine = Machine { tpm: true, ..qemu.machine() };
-    let disk = machine.drives[0].path.clone();
-    machine.drives[0].path = qemu.data.join("missing.qcow2");
+    let disk = machine.drives[0].source.clone();
+    machine.drives[0].source = DiskSource::File(qemu.data.join("missing.qcow2"));
     driver.ensure(&machine).await.unwrap_err();
     assert_eq!(tpms(&qemu.data), 0, "the unused swtpm was stopped");
-    machine.drives[0].path = disk;
+    machine.drives[0].source = disk;
     let handle = contract::start(&*driver, &machine).await;
     assert_eq!(tpms(&qemu.data), 1);
     contract::cleanup(&*driver, &handle).await;
@@ -389,7 +392,7 @@ async fn restored_snapshot_has_original_content() {
     contract::wait_for_serial(&*driver, machine.uid, "done", 1).await;
     snapshots.take(Some(&handle), &machine.drives, after).await.unwrap();
     contract::cleanup(&*driver, &handle).await;
-    let disk = &machine.drives[0].path;
+    let disk = machine.drives[0].source.file().unwrap();
     snapshots.restore(&machine.drives, before).await.unwrap();
     assert!(is_filled_with(disk, 0x00) && !is_filled_with(disk, 0x55));
     snapshots.restore(&machine.drives, after).await.unwrap();
@@ -413,16 +416,17 @@ async fn many_disks_of_all_kinds_start() {
             create.args(["-F", "raw", "-b"]).arg(&image);
         }
         run(create.arg(&path).arg("1M"));
-        let backing = overlay.then(|| (image.clone(), DiskFormat::Raw));
+        let backing = overlay.then(|| (DiskSource::File(image.clone()), DiskFormat::Raw));
         let (serial, bus, boot_index) = (format!("disk-{n}"), DiskBus::Virtio, n + 2);
         let limits = IoLimits::default();
         machine.drives.push(Drive {
             serial,
             bus,
             boot_index,
-            path,
+            source: DiskSource::File(path),
             format,
             backing,
+            read_only: false,
             limits,
             shared: false,
         });

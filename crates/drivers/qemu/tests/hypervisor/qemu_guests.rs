@@ -15,6 +15,7 @@ use novacron_driver::{
 };
 use novacron_model::Code;
 use novacron_model::compute::vm::{DiskBus, GuestAgent, NicModel, Protocol};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use tokio::io::AsyncReadExt;
@@ -145,9 +146,10 @@ async fn a_debian_disk_boots_by_the_firmware() {
             serial: "root".to_owned(),
             bus: DiskBus::Virtio,
             boot_index: 1,
-            path: overlay,
+            source: DiskSource::File(overlay),
             format: DiskFormat::Qcow2,
-            backing: Some((image, DiskFormat::Qcow2)),
+            backing: Some((DiskSource::File(image), DiskFormat::Qcow2)),
+            read_only: false,
             limits: IoLimits::default(),
             shared: false,
         }],

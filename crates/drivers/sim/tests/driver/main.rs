@@ -10,6 +10,7 @@ use novacron_driver::contract::{self, Fixture};
 use novacron_driver::{Boot, Drive, Exec, Handle, Hypervisor, Machine, Phase};
 use novacron_driver_sim::{SimHypervisor, SimWorld};
 use novacron_model::compute::vm::{DiskBus, Firmware, Preset};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -49,9 +50,10 @@ impl Fixture for Sim {
                 serial: "root".to_owned(),
                 bus: DiskBus::Virtio,
                 boot_index: 1,
-                path: format!("/nowhere/{uid}.qcow2").into(),
+                source: DiskSource::File(format!("/nowhere/{uid}.qcow2").into()),
                 format: DiskFormat::Qcow2,
                 backing: None,
+                read_only: false,
                 limits: IoLimits::default(),
                 shared: false,
             }],
@@ -84,7 +86,7 @@ impl Fixture for Sim {
     }
 
     fn empty_disk(&self, drive: &Drive) -> Drive {
-        Drive { path: "/elsewhere/disk.qcow2".into(), ..drive.clone() }
+        Drive { source: DiskSource::File("/elsewhere/disk.qcow2".into()), ..drive.clone() }
     }
 }
 

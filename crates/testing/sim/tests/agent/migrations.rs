@@ -505,7 +505,11 @@ async fn migration_does_not_overwrite_an_unrelated_file() {
     let pool = fixture.user.get::<Pool>("default").unwrap().unwrap();
     let opening = Opening { name: "default", uid: pool.meta.uid, spec: &pool.spec, node: "n2" };
     let target_pool = fixture.machines[1].pools.open(&opening).await.unwrap();
-    target_pool.ensure_volume(&PoolVolumeRequest { uid, size, format, image: None }).await.unwrap();
+    target_pool
+        .volumes()
+        .ensure_volume(&PoolVolumeRequest { uid, size, format, image: None })
+        .await
+        .unwrap();
     let task = fixture.migrate("n2").await;
     fixture
         .until("its end", |fixture| fixture.task(task) != TaskState::Running && fixture.is_idle())

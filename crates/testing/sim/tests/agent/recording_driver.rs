@@ -14,6 +14,7 @@ use novacron_driver::{
 use novacron_driver::{Capabilities, Handle, Hypervisor, Machine, Observed, Stop};
 use novacron_driver_sim::{SimHypervisor, SimWorld};
 use novacron_model::Result;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::IoLimits;
 use novacron_sim::SimPools;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -110,7 +111,7 @@ impl RecordingDriver {
         if self.world.guests().contains(&machine.uid) {
             seen.violations.push(format!("{} was started while it runs", machine.name));
         }
-        if machine.drives.iter().any(|drive| self.is_read(&drive.path)) {
+        if machine.drives.iter().any(|drive| self.is_read(drive.source.file().unwrap())) {
             seen.violations.push(format!("{} was started while a disk is copied", machine.name));
         }
         let epoch = seen.epochs.entry(machine.uid).or_default();
@@ -240,16 +241,16 @@ impl Hotplug for RecordingDriver {
         Ok(())
     }
 
-    async fn detach(&self, handle: &Handle, path: &Path) -> Result<()> {
+    async fn detach(&self, handle: &Handle, disk: &DiskSource) -> Result<()> {
         sleep(LATENCY).await;
-        self.driver.detach(handle, path).await?;
+        self.driver.detach(handle, disk).await?;
         sleep(LATENCY).await;
         Ok(())
     }
 
-    async fn limit(&self, handle: &Handle, path: &Path, limits: IoLimits) -> Result<()> {
+    async fn limit(&self, handle: &Handle, disk: &DiskSource, limits: IoLimits) -> Result<()> {
         sleep(LATENCY).await;
-        self.driver.limit(handle, path, limits).await
+        self.driver.limit(handle, disk, limits).await
     }
 
     async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()> {

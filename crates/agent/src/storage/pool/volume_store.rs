@@ -1,0 +1,105 @@
+//! The volumes of a pool, and the capabilities that only some kinds of pool have.
+
+use async_trait::async_trait;
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Bytes, Error, Result};
+use novacron_storage::ReceiveMode;
+use uuid::Uuid;
+
+use super::{
+    ByteStream, Claim, Content, CopySource, PoolExportRequest, PoolVolumeRequest, Progress,
+};
+
+/// Stores volumes by uid. Every `ensure` and `delete` is idempotent.
+#[async_trait]
+pub trait VolumeStore: Send + Sync {
+    /// Creates the volume; an existing one is left unchanged.
+    async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()>;
+
+    /// Where the volume's data is; an error if the data is missing.
+    async fn source(&self, uid: Uuid, format: DiskFormat) -> Result<DiskSource>;
+
+    /// Grows a volume that no guest uses to at least `size`; returns the new size.
+    async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes>;
+
+    /// Records the VM and epoch that are about to open a volume that other nodes can also open.
+    /// Fails if that VM has claimed the volume under a later epoch.
+    async fn claim(&self, uid: Uuid, claim: &Claim) -> Result<()>;
+
+    /// Fails if [`Self::claim`] would fail, but records nothing.
+    async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()>;
+
+    /// The bytes that the volume occupies in the pool.
+    async fn volume_used(&self, uid: Uuid) -> Result<Bytes>;
+
+    async fn delete_volume(&self, uid: Uuid) -> Result<()>;
+
+    fn clones(&self) -> Option<&dyn VolumeClones> {
+        None
+    }
+
+    fn require_clones(&self) -> Result<&dyn VolumeClones> {
+        self.clones().ok_or_else(|| Error::unsupported("the pool cannot clone volumes"))
+    }
+
+    fn exports(&self) -> Option<&dyn VolumeExports> {
+        None
+    }
+
+    fn require_exports(&self) -> Result<&dyn VolumeExports> {
+        self.exports().ok_or_else(|| Error::unsupported("the pool cannot export volumes"))
+    }
+
+    fn transfers(&self) -> Option<&dyn VolumeTransfers> {
+        None
+    }
+
+    fn require_transfers(&self) -> Result<&dyn VolumeTransfers> {
+        self.transfers().ok_or_else(|| Error::unsupported("the pool cannot migrate volumes"))
+    }
+}
+
+/// Copies volumes within a pool.
+#[async_trait]
+pub trait VolumeClones: Send + Sync {
+    /// Creates the volume's file as an independent copy of another volume; an existing file is left
+    /// unchanged. Cancellation leaves nothing behind.
+    async fn ensure_copy(
+        &self,
+        volume: &PoolVolumeRequest,
+        original: &CopySource,
+        progress: Progress,
+    ) -> Result<()>;
+}
+
+/// Converts volumes to files for download.
+#[async_trait]
+pub trait VolumeExports: Send + Sync {
+    /// Exports a volume or snapshot as one file. Dropping it leaves nothing behind.
+    async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content>;
+}
+
+/// Moves volumes between the pools of two nodes, for storage migration.
+#[async_trait]
+pub trait VolumeTransfers: Send + Sync {
+    /// Streams a volume's whole file, with its snapshots, for another node. No snapshot may be
+    /// created or deleted meanwhile.
+    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream>;
+
+    /// Creates or replaces a volume from another node's [`Self::send_volume`] stream. Cancellation
+    /// leaves an existing volume unchanged.
+    async fn receive_volume(
+        &self,
+        volume: &PoolVolumeRequest,
+        file: ByteStream,
+        keep: ReceiveMode,
+    ) -> Result<()>;
+
+    /// Prepares for a volume that a migration brings here. Removes a file from an earlier attempt
+    /// of this migration; fails if any other file of the volume exists.
+    async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()>;
+
+    /// Removes a volume if this migration created it here.
+    async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()>;
+}

@@ -1,0 +1,58 @@
+//! The location of a disk's data on a node. Volume stores return it, and drivers open it.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use crate::error::{Error, Result};
+
+/// Where a disk's bytes are stored. A volume keeps its source while a guest uses it, so the source
+/// also identifies the disk in that guest. All paths are absolute.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DiskSource {
+    /// A regular file.
+    File(PathBuf),
+    /// A block device, such as a logical volume.
+    Block(PathBuf),
+    Rbd(RbdImage),
+    /// The default export of the NBD server on this Unix socket.
+    Nbd(PathBuf),
+}
+
+/// An image in a Ceph cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RbdImage {
+    pub pool: String,
+    pub image: String,
+    /// The `ceph.conf` that names the monitors and the keyring.
+    pub config: PathBuf,
+    /// The Ceph user, without `client.`.
+    pub user: String,
+}
+
+impl DiskSource {
+    /// The path of a source that this host can open: a file or a block device.
+    pub fn path(&self) -> Option<&Path> {
+        match self {
+            Self::File(path) | Self::Block(path) => Some(path),
+            Self::Rbd(_) | Self::Nbd(_) => None,
+        }
+    }
+
+    /// The path of a regular file, for operations that support no other source.
+    pub fn file(&self) -> Result<&Path> {
+        match self {
+            Self::File(path) => Ok(path),
+            other => Err(Error::unsupported(format!("disk {other} is not stored in a file"))),
+        }
+    }
+}
+
+impl fmt::Display for DiskSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) | Self::Block(path) => write!(f, "{}", path.display()),
+            Self::Rbd(RbdImage { pool, image, .. }) => write!(f, "rbd:{pool}/{image}"),
+            Self::Nbd(socket) => write!(f, "nbd:unix:{}", socket.display()),
+        }
+    }
+}
