@@ -611,6 +611,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/metrics/query": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Evaluates a PromQL query.
+         * @description The result holds only series that the caller may read. A time is Unix seconds, RFC 3339, or a duration before now. The Prometheus HTTP API is served at `/api/v1`.
+         */
+        get: operations["get_metrics_query"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/node-metrics": {
         parameters: {
             query?: never;
@@ -1060,6 +1080,173 @@ export interface paths {
          * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_project"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/backup-jobs": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists backup jobs. */
+        get: operations["list_backup_jobs"];
+        put?: never;
+        /** Creates a backup job. */
+        post: operations["create_backup_job"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/backup-jobs/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one backup job. */
+        get: operations["get_backup_job"];
+        put?: never;
+        post?: never;
+        /** Deletes a backup job. */
+        delete: operations["delete_backup_job"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/backup-keys": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists backup keys. */
+        get: operations["list_backup_keys"];
+        put?: never;
+        /** Creates a backup key. */
+        post: operations["create_backup_key"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/backup-keys/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one backup key. */
+        get: operations["get_backup_key"];
+        put?: never;
+        post?: never;
+        /** Deletes a backup key. */
+        delete: operations["delete_backup_key"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/backup-keys/{name}/export": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Returns the key in plain text. */
+        post: operations["export_backup_key"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/backups": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists backups. */
+        get: operations["list_backups"];
+        put?: never;
+        /** Creates a backup. */
+        post: operations["create_backup"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/backups/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one backup. */
+        get: operations["get_backup"];
+        put?: never;
+        post?: never;
+        /** Deletes a backup. */
+        delete: operations["delete_backup"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a backup.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_backup"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/backups/{name}/restore": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Restores the VM or one of its disks, as a copy or in place. */
+        post: operations["restore_backup"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/projects/{project}/events": {
@@ -2287,6 +2474,48 @@ export interface paths {
         patch: operations["patch_quota"];
         trace?: never;
     };
+    "/v1/repositories": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists repositories. */
+        get: operations["list_repositories"];
+        put?: never;
+        /** Creates a repository. */
+        post: operations["create_repository"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/repositories/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one repository. */
+        get: operations["get_repository"];
+        put?: never;
+        post?: never;
+        /** Deletes a repository. */
+        delete: operations["delete_repository"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a repository.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_repository"];
+        trace?: never;
+    };
     "/v1/roles": {
         parameters: {
             query?: never;
@@ -2679,7 +2908,7 @@ export interface components {
             second_factor?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance";
+        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "backup" | "verify" | "prune" | "scan";
         Allocation: {
             cpu: components["schemas"]["MilliCpu"];
             /** @description The part of `memory` that is backed by huge pages. */
@@ -2775,6 +3004,209 @@ export interface components {
              * @description The latest migration task for this maintenance.
              */
             task?: string | null;
+        };
+        Backup: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["BackupSpec"];
+            status: components["schemas"]["BackupStatus"];
+        };
+        /** @description A complete backup. It can be restored without any other. */
+        BackupData: {
+            consistency: components["schemas"]["Consistency"];
+            /** @description Why the backup is only crash-consistent. */
+            crash_reason?: string | null;
+            disks: components["schemas"]["BackupDisk"][];
+            /** Format: int64 */
+            duration_ms: number;
+            /**
+             * Format: uuid
+             * @description Identifies the backup in the repository, on every cluster.
+             */
+            id: string;
+            /** @description Read from the disks. */
+            read: components["schemas"]["Bytes"];
+            /** @description Added to the repository, after deduplication and compression. */
+            stored: components["schemas"]["Bytes"];
+            /** @description The instant that all disks show. */
+            taken: components["schemas"]["Time"];
+            /** Format: uuid */
+            vm_uid: string;
+        };
+        BackupDisk: {
+            format: components["schemas"]["DiskFormat"];
+            limits?: components["schemas"]["IoLimits"] | null;
+            /** @description The disk's name in the VM. */
+            name: components["schemas"]["Name"];
+            pool: components["schemas"]["Name"];
+            /** @description Why all data was read. Absent if only the changed blocks were read. */
+            rescan_reason?: string | null;
+            size: components["schemas"]["Bytes"];
+            /** Format: uuid */
+            volume_uid: string;
+        };
+        BackupDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["BackupSpec"];
+        };
+        BackupJob: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["BackupJobSpec"];
+            status: components["schemas"]["BackupJobStatus"];
+        };
+        BackupJobDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["BackupJobSpec"];
+        };
+        BackupJobPage: {
+            items: components["schemas"]["BackupJob"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        BackupJobResult: {
+            /**
+             * Format: int64
+             * @description The number of backups verified or scanned.
+             */
+            backups?: number;
+            /** @description The ids of the backups that cannot be restored completely. */
+            damaged_backups?: string[];
+            /** @description Up to 100 damaged files, relative to the key's namespace. */
+            damaged_files?: string[];
+            error?: components["schemas"]["Error"] | null;
+            finished: components["schemas"]["Time"];
+            /** @description Deleted by `prune`. */
+            freed?: components["schemas"]["Bytes"];
+            /** @description Marked by `prune`; a prune after the grace period deletes it. */
+            pending?: components["schemas"]["Bytes"];
+            /** @description Read by `verify`. */
+            verified?: components["schemas"]["Bytes"];
+        };
+        BackupJobSpec: {
+            backup?: components["schemas"]["Name"] | null;
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            grace?: components["schemas"]["Seconds"] | null;
+            /** @description The keys whose data the job covers. Defaults to all keys of the project. */
+            keys?: components["schemas"]["Name"][];
+            operation: components["schemas"]["BackupOperation"];
+            repository: components["schemas"]["Name"];
+        };
+        BackupJobStatus: {
+            location?: components["schemas"]["Location"] | null;
+            result?: components["schemas"]["BackupJobResult"] | null;
+            scan?: components["schemas"]["ScanProgress"] | null;
+            /** @description Derived from the other fields. */
+            state?: components["schemas"]["TaskState"];
+        };
+        BackupKey: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["BackupKeySpec"];
+            status: components["schemas"]["BackupKeyStatus"];
+        };
+        BackupKeyDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["BackupKeySpec"];
+        };
+        BackupKeyPage: {
+            items: components["schemas"]["BackupKey"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        BackupKeySpec: {
+            /** @description Identifies the key without revealing it; set by the API. */
+            fingerprint?: string;
+            key?: components["schemas"]["Secret"] | null;
+        };
+        BackupKeyStatus: {
+            exported?: components["schemas"]["Time"] | null;
+        };
+        /** @enum {string} */
+        BackupOperation: "verify" | "prune" | "scan";
+        BackupPage: {
+            items: components["schemas"]["Backup"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        BackupPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["BackupSpecPatch"];
+        };
+        /** @description Body of `restore` of a backup. */
+        BackupRestoreRequest: {
+            /** @description Give the new VM no network connection. */
+            disconnected?: boolean;
+            disk?: components["schemas"]["Name"] | null;
+            /**
+             * @description Overwrite the disks of the stopped VM `name` instead of creating a copy. Its configuration
+             *     and snapshots are kept.
+             */
+            in_place?: boolean;
+            name?: components["schemas"]["Name"] | null;
+            /** @description Connects the new VM's NICs to other networks. */
+            networks?: components["schemas"]["NetworkMapping"][];
+            pool?: components["schemas"]["Name"] | null;
+            /** @description Desired run state of the new VM. Defaults to `stopped`. */
+            run?: components["schemas"]["Run"];
+        };
+        BackupSource: {
+            /** @description The repository held no backup of this VM when this one was requested. */
+            first: boolean;
+            /** Format: uuid */
+            vm_uid: string;
+        };
+        BackupSpec: {
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            /** @description The backup key that encrypts it. The key `default` is generated on first use. */
+            key?: components["schemas"]["Name"];
+            repository: components["schemas"]["Name"];
+            /** @description Read all data even if change tracking is available. */
+            rescan?: boolean;
+            scratch_limit?: components["schemas"]["Bytes"] | null;
+            /** @description The VM to back up. The backup outlives it. */
+            vm: components["schemas"]["Name"];
+        };
+        BackupSpecPatch: {
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            key?: components["schemas"]["Name"] | null;
+            repository?: components["schemas"]["Name"];
+            rescan?: boolean | null;
+            scratch_limit?: components["schemas"]["Bytes"] | null;
+            vm?: components["schemas"]["Name"];
+        };
+        /** @enum {string} */
+        BackupState: "creating" | "ready" | "damaged" | "failed" | "deleting";
+        BackupStatus: {
+            data?: components["schemas"]["BackupData"] | null;
+            delete_error?: components["schemas"]["Error"] | null;
+            error?: components["schemas"]["Error"] | null;
+            location?: components["schemas"]["Location"] | null;
+            reason?: string | null;
+            source?: components["schemas"]["BackupSource"] | null;
+            /** @description Derived from the other fields. */
+            state?: components["schemas"]["BackupState"];
+            verification?: components["schemas"]["BackupVerification"] | null;
+        };
+        BackupVerification: {
+            intact: boolean;
+            time: components["schemas"]["Time"];
         };
         /**
          * @description A plan of migrations that evens out node load. A node's load is the larger of its allocated CPU
@@ -3204,6 +3636,11 @@ export interface components {
             nodes: components["schemas"]["NodeFit"][];
             /** @description One-sentence summary. */
             summary: string;
+        };
+        /** @description Response of `export`. */
+        ExportedBackupKey: {
+            fingerprint: string;
+            key: string;
         };
         /**
          * @description Why a verb failed, such as a stop timeout or a missing snapshot. Tasks report it. A failed start
@@ -3991,6 +4428,35 @@ export interface components {
             /** @description The store's revision that this page shows. */
             revision: number;
         };
+        /** @description One value of a series. */
+        MetricPoint: {
+            time: components["schemas"]["Time"];
+            /** @description A decimal number, `NaN`, `+Inf` or `-Inf`. */
+            value: string;
+        };
+        /** @description The result of a metrics query. */
+        MetricQueryResult: {
+            /** @description Nodes that did not respond, so that their series are missing. */
+            missing_nodes: string[];
+            result_type: components["schemas"]["MetricResultType"];
+            series: components["schemas"]["MetricQuerySeries"][];
+            /** @description The value of a result of type `string`. */
+            text?: string | null;
+            warnings: string[];
+        };
+        /** @description A labelled time series. */
+        MetricQuerySeries: {
+            labels: {
+                [key: string]: string;
+            };
+            /** @description Oldest first. */
+            points: components["schemas"]["MetricPoint"][];
+        };
+        /**
+         * @description The type of a query's result.
+         * @enum {string}
+         */
+        MetricResultType: "scalar" | "vector" | "matrix" | "string";
         /** @description Body of `migrate`. */
         MigrateRequest: {
             bandwidth?: components["schemas"]["Bytes"] | null;
@@ -4150,6 +4616,11 @@ export interface components {
         };
         /** @enum {string} */
         NetworkKind: "user" | "bridge";
+        NetworkMapping: {
+            /** @description A network's name in the backup. */
+            from: components["schemas"]["Name"];
+            to: components["schemas"]["Name"];
+        };
         /** @description Whether NICs can be plugged into the network on a node. */
         NetworkNode: {
             node: components["schemas"]["Name"];
@@ -5019,6 +5490,62 @@ export interface components {
             /** @description The new name; for a snapshot, without the VM prefix. */
             name: components["schemas"]["Name"];
         };
+        Repository: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["RepositorySpec"];
+            status: components["schemas"]["RepositoryStatus"];
+        };
+        /** @description The result of opening a repository. */
+        RepositoryCheck: {
+            error?: components["schemas"]["Error"] | null;
+            /** Format: int64 */
+            generation: number;
+            node: components["schemas"]["Name"];
+        };
+        RepositoryDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["RepositorySpec"];
+        };
+        RepositoryPage: {
+            items: components["schemas"]["Repository"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        RepositoryPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["RepositorySpecPatch"];
+        };
+        /** @description Exactly one of `path` and `s3` is set. */
+        RepositorySpec: {
+            /** @description An absolute directory path. In a cluster, every node must mount the same directory there. */
+            path?: string | null;
+            s3?: components["schemas"]["S3Bucket"] | null;
+        };
+        /** @description Exactly one of `path` and `s3` is set. */
+        RepositorySpecPatch: {
+            path?: (string | null) | null;
+            s3?: components["schemas"]["S3BucketPatch"] | null;
+        };
+        /** @enum {string} */
+        RepositoryState: "pending" | "ready" | "failed";
+        RepositoryStatus: {
+            check?: components["schemas"]["RepositoryCheck"] | null;
+            location?: components["schemas"]["Location"] | null;
+            reason?: string | null;
+            /** @description Derived from the other fields. */
+            state?: components["schemas"]["RepositoryState"];
+        };
         /** @description Body of `reset-password`. */
         ResetPassword: {
             /** @description Also remove the second factor. */
@@ -5029,6 +5556,17 @@ export interface components {
          * @enum {string}
          */
         RestartPolicy: "on_failure" | "always" | "never";
+        /** @enum {string} */
+        RestoreMode: "copy" | "in_place";
+        /** @enum {string} */
+        RestorePhase: "writing" | "done" | "abandoned";
+        /** @description The progress of a restore that continues after its volume is ready. */
+        RestoreProgress: {
+            error?: components["schemas"]["Error"] | null;
+            phase: components["schemas"]["RestorePhase"];
+            /** Format: uuid */
+            request: string;
+        };
         /** @description Body of `restore`. */
         RestoreRequest: {
             /** @description The snapshot's name without the VM prefix. */
@@ -5133,6 +5671,33 @@ export interface components {
             state: components["schemas"]["VmState"];
             /** @description The options of the running guest's profile, as applied when its process started. */
             tuning?: components["schemas"]["TuningState"][];
+        };
+        S3Bucket: {
+            access_key_id: string;
+            /** @description Defaults to `us-east-1`. */
+            region?: string | null;
+            secret_access_key?: components["schemas"]["Secret"] | null;
+            /** @description `https://HOST[:PORT]/BUCKET[/PREFIX]`, or the same with `http`. */
+            url: string;
+        };
+        S3BucketPatch: {
+            access_key_id?: string;
+            region?: (string | null) | null;
+            secret_access_key?: components["schemas"]["Secret"] | null;
+            /** @description `https://HOST[:PORT]/BUCKET[/PREFIX]`, or the same with `http`. */
+            url?: string;
+        };
+        ScanProgress: {
+            /**
+             * Format: int64
+             * @description The number of backups added to the project.
+             */
+            added: number;
+            /**
+             * Format: uuid
+             * @description The id of the last backup handled. Backups are handled in the order of their ids.
+             */
+            last?: string | null;
         };
         /** @description Status of a VM's snapshot schedule; absent without a schedule. */
         ScheduleStatus: {
@@ -5816,6 +6381,31 @@ export interface components {
             };
             spec?: components["schemas"]["VolumeSpecPatch"];
         };
+        /** @description The source of a volume that is being restored. */
+        VolumeRestore: {
+            backup: components["schemas"]["Name"];
+            /** Format: uuid */
+            backup_uid: string;
+            /** @description The disk's name in the backup. */
+            disk: components["schemas"]["Name"];
+            /** @description The first volume of the restore. Its actor does the work that concerns the whole VM. */
+            first_volume: components["schemas"]["Name"];
+            /**
+             * Format: uuid
+             * @description The backup's id in the repository.
+             */
+            id: string;
+            key: components["schemas"]["Name"];
+            /** @description The VM's UEFI variables and TPM state are restored too. */
+            machine_state: boolean;
+            mode: components["schemas"]["RestoreMode"];
+            repository: components["schemas"]["Name"];
+            /**
+             * Format: uuid
+             * @description Identifies the restore; the same for all its volumes.
+             */
+            request: string;
+        };
         VolumeSource: {
             snapshot?: components["schemas"]["Name"] | null;
             volume: components["schemas"]["Name"];
@@ -5854,6 +6444,8 @@ export interface components {
             data?: components["schemas"]["VolumeData"] | null;
             location?: components["schemas"]["Location"] | null;
             reason?: string | null;
+            restored?: components["schemas"]["RestoreProgress"] | null;
+            restoring?: components["schemas"]["VolumeRestore"] | null;
             /** @description Derived from the other fields. */
             state?: components["schemas"]["VolumeState"];
         };
@@ -7419,6 +8011,50 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    get_metrics_query: {
+        parameters: {
+            query: {
+                /** @description The PromQL expression. */
+                query: string;
+                /** @description Only the series of this project. */
+                project?: string;
+                /** @description The time of an instant query; now by default. */
+                time?: string;
+                /** @description The start of a range query. */
+                start?: string;
+                /** @description The end of a range query; now by default. */
+                end?: string;
+                /** @description The interval between points: seconds, or a duration such as `5m`. */
+                step?: string;
+                /** @description Shortens the server's time limit. */
+                timeout?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The result. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["MetricQueryResult"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
+        };
+    };
     get_nodes_metrics: {
         parameters: {
             query?: never;
@@ -8881,6 +9517,719 @@ export interface operations {
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_backup_jobs: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupJobPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_backup_job: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BackupJobDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupJob"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupJob"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_backup_job: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupJob"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_backup_job: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_backup_keys: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupKeyPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_backup_key: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BackupKeyDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupKey"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupKey"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_backup_key: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupKey"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_backup_key: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    export_backup_key: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The key. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ExportedBackupKey"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_backups: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_backup: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BackupDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Backup"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Backup"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_backup: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Backup"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_backup: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_backup: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BackupPatch"];
+                "application/merge-patch+json": components["schemas"]["BackupPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Backup"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    restore_backup: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["BackupRestoreRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
         };
@@ -12660,6 +14009,246 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Quota"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_repositories: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RepositoryPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_repository: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RepositoryDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Repository"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Repository"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_repository: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Repository"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_repository: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_repository: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RepositoryPatch"];
+                "application/merge-patch+json": components["schemas"]["RepositoryPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Repository"];
                 };
             };
             400: components["responses"]["Malformed"];

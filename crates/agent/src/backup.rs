@@ -10,6 +10,7 @@ mod job;
 mod metadata;
 mod repository;
 pub(crate) mod restore;
+pub(crate) mod served;
 
 use std::num::NonZeroU64;
 use std::sync::Arc;

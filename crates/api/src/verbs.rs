@@ -5,7 +5,7 @@ use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::vm;
 use novacron_control::identity::user;
 use novacron_control::{Admitted, Request, rename, task};
-use novacron_model::backup::restore::BackupRestoreRequest;
+use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest};
 use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{DrainRequest, RenameRequest, StopRequest};
 use novacron_model::tenancy::project;
@@ -87,6 +87,7 @@ enum VerbCommand {
     ResetPassword(ResetPassword),
     Rename(KindId, Name),
     RestoreBackup(BackupRestoreRequest),
+    AttachBackup(BackupAttachRequest),
     /// Its response holds a secret.
     ExportBackupKey,
     UnlockUser,
@@ -132,6 +133,7 @@ impl VerbCommand {
             (User::KIND, "reset-password") => Ok(Self::ResetPassword(body::strict(body)?)),
             (User::KIND, "unlock") => Ok(Self::UnlockUser),
             (Backup::KIND, "restore") => Ok(Self::RestoreBackup(body::strict(body)?)),
+            (Backup::KIND, "attach") => Ok(Self::AttachBackup(body::strict(body)?)),
             (BackupKey::KIND, "export") => Ok(Self::ExportBackupKey),
             (Task::KIND, "cancel") => Ok(Self::CancelTask),
             _ => Err(Error::internal(format!("verb {verb} of {kind} has no handler")).into()),
@@ -165,6 +167,10 @@ impl VerbCommand {
             Self::UnlockUser => {
                 let user = object::expect::<User>(request.state, None, name)?;
                 Ok(user::account::unlock(request, &user)?)
+            }
+            Self::AttachBackup(body) => {
+                let backup = object::expect::<Backup>(request.state, scope, name)?;
+                Ok(restore::attach(request, &backup, body)?)
             }
             Self::RestoreBackup(body) => {
                 let backup = object::expect::<Backup>(request.state, scope, name)?;

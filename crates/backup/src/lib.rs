@@ -59,5 +59,5 @@ pub use reader::DiskReader;
 pub use repository::{Namespace, Repository};
 pub use storage::{Location, S3Location};
 pub use sync::SyncReport;
-pub use transfer::{Progress, Transfer};
+pub use transfer::{Progress, Throttle, Transfer};
 pub use verify::VerifyReport;

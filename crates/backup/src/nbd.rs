@@ -3,10 +3,12 @@
 
 mod client;
 mod client_handshake;
+mod disk_server;
 mod protocol;
 mod replies;
 mod server;
 mod server_handshake;
 
 pub use client::NbdClient;
+pub use disk_server::{DiskServerConfig, serve_until_idle};
 pub use server::{serve, serve_unix};

@@ -10,6 +10,7 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::Result;
 pub use s3::S3Location;
@@ -18,7 +19,7 @@ pub use s3::S3Location;
 pub(crate) const TEMPORARY: &str = ".tmp";
 
 /// Where a repository is stored.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Location {
     Directory(PathBuf),
     S3(S3Location),

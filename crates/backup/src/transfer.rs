@@ -46,7 +46,9 @@ impl Progress {
 /// The unused time that may be made up for in a burst.
 const BURST: Duration = Duration::from_millis(100);
 
-pub(crate) struct Throttle {
+/// Limits an average rate in bytes per second.
+#[derive(Debug)]
+pub struct Throttle {
     limit: Option<NonZeroU64>,
     due: Instant,
 }

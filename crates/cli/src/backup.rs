@@ -1,5 +1,6 @@
 //! `novacron backup …`: backups of VMs.
 
+mod attach;
 mod job;
 mod key;
 pub mod repository;
@@ -60,6 +61,10 @@ pub enum BackupCommand {
     },
     /// Restore a VM or one disk, as a copy or in place
     Restore(restore::RestoreArgs),
+    /// Attach a disk of a backup to a VM read-only, to copy files from it
+    Attach(attach::AttachArgs),
+    /// Detach and delete a volume that `backup attach` created
+    Detach(attach::DetachArgs),
     /// Read backups back and report damage
     Verify(job::VerifyArgs),
     /// Delete backups; with --force, only forget them and keep their data in the repository
@@ -110,6 +115,8 @@ pub async fn run(session: &Session, command: BackupCommand) -> Result<()> {
         }
         BackupCommand::Show { backup } => session.show(&NOUN, &backup).await,
         BackupCommand::Restore(args) => restore::run(session, args).await,
+        BackupCommand::Attach(args) => attach::attach(session, args).await,
+        BackupCommand::Detach(args) => attach::detach(session, args).await,
         BackupCommand::Verify(args) => job::verify(session, args).await,
         BackupCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
         BackupCommand::Prune(args) => job::prune(session, args).await,

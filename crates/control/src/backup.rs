@@ -32,7 +32,6 @@ use crate::compute::vm;
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::storage::storage_placement::{self, LOCATION};
-use crate::storage::volume_copy;
 use crate::task::{Verdict, goal};
 use crate::{reference, task};
 
@@ -82,7 +81,7 @@ impl Resource for Backup {
         options: DeleteOptions,
     ) -> Result<Admitted> {
         let mut txn = Txn::new();
-        volume_copy::require_no_copies(request.state, &mut txn, old)?;
+        require_no_readers(request.state, &mut txn, old)?;
         if options.force && !old.status.is_unfinished() {
             request.remove(&mut txn, old)?;
             return Ok(Admitted::done(txn));
@@ -93,6 +92,19 @@ impl Resource for Backup {
         let task = storage_placement::begin_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
+}
+
+/// Requires that no volume reads from the backup, now or at commit.
+fn require_no_readers(state: &Snapshot, txn: &mut Txn, backup: &Object<Backup>) -> Result<()> {
+    let (name, value) = row(index::COPIES, &backup.meta.uid);
+    let readers = state.indexed(&name, &value, "");
+    if !readers.is_empty() {
+        let message = format!("backup \"{}\" is used by {}", backup.name(), display_keys(&readers));
+        return Err(Error::conflict(message)
+            .hint("wait until the restore is done, or use `novacron backup detach`"));
+    }
+    txn.preconditions.push(Precondition::NoIndex(name, value));
+    Ok(())
 }
 
 fn check_limits(spec: &BackupSpec) -> Result<()> {
@@ -134,7 +146,7 @@ fn check_source<'a>(
     }
     require_unchanged(txn, Some(project.uid), vm);
     require_no_running_backup(state, txn, vm)?;
-    restore::check_disks_complete(state, project, vm)?;
+    restore::check_disks(state, project, vm, restore::check_not_being_written)?;
     Ok(node)
 }
 

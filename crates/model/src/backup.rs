@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use self::restore::BackupRestoreRequest;
+use self::restore::{BackupAttachRequest, BackupRestoreRequest};
 use crate::compute::vm::VmSpec;
 use crate::error::Error;
 use crate::kind::{
@@ -68,12 +68,20 @@ impl Kind for Backup {
     }
 }
 
-const VERBS: &[Verb] = &[Verb::new(
-    "restore",
-    "Restores the VM or one of its disks, as a copy or in place.",
-    Some(Body::optional::<BackupRestoreRequest>()),
-    VerbResponse::Task,
-)];
+const VERBS: &[Verb] = &[
+    Verb::new(
+        "restore",
+        "Restores the VM or one of its disks, as a copy or in place.",
+        Some(Body::optional::<BackupRestoreRequest>()),
+        VerbResponse::Task,
+    ),
+    Verb::new(
+        "attach",
+        "Attaches one of the disks to a VM as a new read-only volume.",
+        Some(Body::optional::<BackupAttachRequest>()),
+        VerbResponse::Task,
+    ),
+];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupSpec {

@@ -16,6 +16,7 @@ mod history;
 mod log_ring;
 mod logging;
 mod metrics;
+mod nbd_server;
 mod nodes;
 mod notify;
 mod server;
@@ -59,6 +60,9 @@ enum Command {
     /// Run the fencing watchdog, which kills guests when their node's lease expires
     #[command(hide = true)]
     Keeper(watchdog::Args),
+    /// Serve a disk of a backup to a guest
+    #[command(hide = true)]
+    NbdServer(nbd_server::Args),
     /// Join a cluster with many simulated workers
     #[command(hide = true)]
     Fleet(fleet::Args),
@@ -104,6 +108,9 @@ fn main() -> ExitCode {
     if let Command::Keeper(args) = &cli.command {
         return watchdog::run(args);
     }
+    if let Command::NbdServer(args) = &cli.command {
+        return nbd_server::run(args);
+    }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -129,7 +136,7 @@ fn main() -> ExitCode {
         Command::Db(command) => runtime.block_on(db::run(command, &cli.globals)),
         Command::Fleet(args) => runtime.block_on(fleet::run(&args)),
         // Handled above, before the runtime was started.
-        Command::Keeper(_) => Ok(()),
+        Command::Keeper(_) | Command::NbdServer(_) => Ok(()),
         Command::Doctor(args) => return runtime.block_on(doctor::run(&args, &cli.globals)),
         Command::Reference { openapi: true } => {
             println!("{}", novacron_api::openapi());

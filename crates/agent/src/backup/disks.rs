@@ -33,6 +33,9 @@ pub(super) async fn of_vm(
     let mut disks = Vec::new();
     for (disk, volume) in vm.spec.disks.iter().zip(machine::volumes(state, key, &vm.spec.disks)?) {
         let status = &volume.status;
+        if status.is_read_only() {
+            continue;
+        }
         let is_ready = status.data.as_ref().is_some_and(|data| data.ready.is_some());
         if !is_ready || status.unfinished_restore().is_some() {
             return Err(Error::conflict(format!("volume \"{}\" is not ready", volume.name())));

@@ -66,14 +66,24 @@ pub(super) async fn open(
     repository: &Name,
     key: &Name,
 ) -> Result<(Repository, novacron_backup::Key)> {
+    let (location, key) = decrypt(node, owner, repository, key).await?;
+    Ok((Repository::open(&location).await.map_err(engine_error)?, key))
+}
+
+/// A repository's location with its credentials, and a key.
+pub(super) async fn decrypt(
+    node: &Node,
+    owner: &Key,
+    repository: &Name,
+    key: &Name,
+) -> Result<(Location, novacron_backup::Key)> {
     let state = node.store.snapshot();
     let repository = object::expect::<RepositoryKind>(&state, None, repository.as_str())?;
     let stored = object::expect::<BackupKey>(&state, Some(project_of(owner)?), key.as_str())?;
     let missing = || Error::internal(format!("backup key \"{key}\" is empty"));
     let secret = stored.spec.key.ok_or_else(missing)?;
     let key = node.config.secrets.open(owner, &secret).await?.parse().map_err(engine_error)?;
-    let opened = Repository::open(&location(node, owner, &repository).await?).await;
-    Ok((opened.map_err(engine_error)?, key))
+    Ok((location(node, owner, &repository).await?, key))
 }
 
 /// Opens the existing namespace of a key.

@@ -9,11 +9,12 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use novacron_backup::nbd::serve;
-use novacron_backup::{BlockSource, DiskReader, Namespace};
+use novacron_backup::{BlockSource, DiskReader, Namespace, Throttle};
 use novacron_model::backup::restore::{RestoreMode, RestorePhase, RestoreProgress, VolumeRestore};
 use novacron_model::task::step;
 use novacron_model::{Error, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, object};
+use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use super::metadata::FIRMWARE;
@@ -41,7 +42,12 @@ pub(crate) fn pending_in_place(volume: &Object<Volume>) -> Option<&VolumeRestore
 pub(crate) async fn fill_new(node: &Arc<Node>, key: &Key, volume: &Object<Volume>) -> Result<bool> {
     let Some(source) = &volume.status.restoring else { return Ok(true) };
     let restore = Restore { node, key, volume, source };
-    let write = Box::pin(restore.write(volume.meta.uid, step::COPY_DISK));
+    let write = Box::pin(async {
+        match source.mode {
+            RestoreMode::Instant | RestoreMode::ReadOnly => restore.prepare_served().await,
+            _ => restore.write(volume.meta.uid, step::COPY_DISK).await,
+        }
+    });
     let written = run_while(node, |state| restore.is_wanted(state), write).await;
     node.progress.pause(volume.meta.uid);
     Ok(written.transpose()?.is_some())
@@ -152,8 +158,9 @@ impl Restore<'_> {
         let is_empty = self.source.mode == RestoreMode::Copy;
         let current_size = volume.status.data.as_ref().and_then(|data| data.size);
         let size = current_size.map_or(0, |size| size.0).max(reader.size());
-        let source =
-            Arc::new(Source { reader, size, done: AtomicU64::new(0), error: OnceLock::new() });
+        let throttle = Mutex::new(Throttle::new(transfer(self.source.bandwidth).bandwidth_limit));
+        let (done, error) = (AtomicU64::new(0), OnceLock::new());
+        let source = Arc::new(Source { reader, size, throttle, done, error });
         let layers = disks::layers_of(node, &node.store.snapshot(), self.key, volume).await?;
         let writer = driver(node)?.write_disk(&layers, is_empty).await?;
         let copy = async { tokio::join!(writer.done, serve(writer.stream, "", source.clone())).0 };
@@ -161,6 +168,12 @@ impl Restore<'_> {
         let written = with_progress(node, (progress_uid, step), measure, copy).await;
         written.map_err(|error| source.error.get().cloned().map_or(error, engine_error))?;
         self.write_firmware(&namespace, &id).await
+    }
+
+    /// The volume stays empty. Starting its server shows that the backup can be opened.
+    async fn prepare_served(&self) -> Result<()> {
+        super::served::backing(self.node, self.key, self.volume).await?;
+        self.write_firmware(&self.namespace().await?, &self.source.id.to_string()).await
     }
 
     async fn write_firmware(&self, namespace: &Namespace, id: &str) -> Result<()> {
@@ -188,6 +201,7 @@ impl Restore<'_> {
 struct Source {
     reader: DiskReader,
     size: u64,
+    throttle: Mutex<Throttle>,
     done: AtomicU64,
     /// The first failure, which the writer sees only as an I/O error.
     error: OnceLock<novacron_backup::Error>,
@@ -204,6 +218,7 @@ impl BlockSource for Source {
         let stored = usize::try_from(left).map_or(length, |left| left.min(length));
         let mut data = bytes::Bytes::new();
         if stored > 0 {
+            self.throttle.lock().await.admit(stored as u64).await;
             let read = self.reader.read_at(offset, stored).await;
             data = read.inspect_err(|error| drop(self.error.set(error.clone())))?;
         }

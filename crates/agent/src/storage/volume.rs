@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::actors::ActorSlot;
 use crate::assignments;
-use crate::backup::restore;
+use crate::backup::{restore, served};
 use crate::node::{Node, project_of};
 use crate::report;
 use crate::storage::image::replicate;
@@ -28,6 +28,10 @@ const SECTION: &str = "data";
 
 /// Whether nothing is to be done for a volume until its object changes.
 pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
+    matches_spec(volume) && served::pending(volume).is_none()
+}
+
+fn matches_spec(volume: &Object<Volume>) -> bool {
     let data = volume.status.data.as_ref();
     volume.meta.deleting.is_none()
         && restore::pending_in_place(volume).is_none()
@@ -85,6 +89,10 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
         restore::in_place(node, slot.object_key(), &volume, source).await?;
         return Ok(Next::Idle);
     }
+    if let Some(source) = served::pending(&volume).filter(|_| matches_spec(&volume)) {
+        served::run(node, slot.object_key(), &volume, source).await?;
+        return Ok(Next::Idle);
+    }
     create_volume(node, slot, &state, &volume).await
 }
 
@@ -99,7 +107,12 @@ async fn delete(
     }
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     pool.volumes().delete_volume(volume.meta.uid).await?;
-    if let (Some(_), Some(attachment)) = (&volume.spec.source, &volume.status.attachment) {
+    let restore = volume.status.restoring.as_ref();
+    if let Some(backups) = node.config.hypervisor.backups().filter(|_| restore.is_some()) {
+        backups.forget_server(volume.meta.uid).await?;
+    }
+    let is_copy = volume.spec.source.is_some() || restore.is_some_and(|it| it.machine_state);
+    if let Some(attachment) = volume.status.attachment.as_ref().filter(|_| is_copy) {
         // The copy may have created driver state after its VM was deleted.
         node.config.hypervisor.forget(attachment.vm_uid).await?;
     }

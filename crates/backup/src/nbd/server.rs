@@ -94,15 +94,34 @@ where
         let permit = permit.await.map_err(io::Error::other)?;
         let (disk, writer) = (disk.clone(), writer.clone());
         handlers.spawn(async move {
-            let result = execute(&*disk, features, request).await;
-            let header = reply_header(features, request, result.as_ref().map(Bytes::len));
+            let (header, payload) = respond(&*disk, features, request).await;
             let mut writer = writer.lock().await;
             writer.write_all(&header).await?;
-            send(&mut *writer, &result.unwrap_or_default()).await?;
+            send(&mut *writer, &payload).await?;
             drop(permit);
             Ok(())
         });
     }
+}
+
+/// Returns the header and the payload of the reply.
+async fn respond(disk: &dyn BlockSource, features: Features, request: Request) -> (Vec<u8>, Bytes) {
+    if features.structured && is_read_of_hole(disk, request).await {
+        let hole = [&request.offset.to_be_bytes()[..], &request.length.to_be_bytes()].concat();
+        return (chunk_header(chunk::OFFSET_HOLE, request, hole.len()), hole.into());
+    }
+    let result = execute(disk, features, request).await;
+    let header = reply_header(features, request, result.as_ref().map(Bytes::len));
+    (header, result.unwrap_or_default())
+}
+
+async fn is_read_of_hole(disk: &dyn BlockSource, request: Request) -> bool {
+    let Request { offset, length, flags, .. } = request;
+    let Ok(range) = checked_range(offset, length.into(), disk.size()) else { return false };
+    request.command == command::READ
+        && flags == 0
+        && (1..=PAYLOAD_MAX).contains(&length)
+        && disk.allocated(range).await.is_ok_and(|extents| extents.is_empty())
 }
 
 /// Returns the reply's payload, or an NBD error value.
@@ -158,8 +177,8 @@ async fn block_status(
 
 /// Everything that precedes the payload. `result` holds the payload's length.
 fn reply_header(features: Features, request: Request, result: Result<usize, &u32>) -> Vec<u8> {
-    let mut header = Vec::new();
     if !features.structured {
+        let mut header = Vec::new();
         header.put_u32(SIMPLE_REPLY_MAGIC);
         header.put_u32(result.err().copied().unwrap_or(0));
         header.put_u64(request.cookie);
@@ -173,11 +192,16 @@ fn reply_header(features: Features, request: Request, result: Result<usize, &u32
         }
         Ok(_) => (chunk::BLOCK_STATUS, Vec::new()),
     };
+    [chunk_header(kind, request, prefix.len() + result.unwrap_or(0)), prefix].concat()
+}
+
+/// The header of a structured reply that consists of one chunk of `length` bytes.
+fn chunk_header(kind: u16, request: Request, length: usize) -> Vec<u8> {
+    let mut header = Vec::new();
     header.put_u32(STRUCTURED_REPLY_MAGIC);
     header.put_u16(chunk::FLAG_DONE);
     header.put_u16(kind);
     header.put_u64(request.cookie);
-    header.put_u32((prefix.len() + result.unwrap_or(0)) as u32);
-    header.put_slice(&prefix);
+    header.put_u32(length as u32);
     header
 }

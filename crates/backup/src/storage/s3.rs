@@ -11,13 +11,14 @@ use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::client::HttpError;
 use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use serde::{Deserialize, Serialize};
 
 use super::{Object, Storage};
 use crate::error::optional;
 use crate::{Error, Result};
 
 /// A prefix in a bucket. Credentials are never taken from the environment or a metadata service.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct S3Location {
     /// `https://HOST[:PORT]`, or `http://HOST[:PORT]` for an unencrypted connection.
     pub endpoint: String,

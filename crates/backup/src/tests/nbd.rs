@@ -11,7 +11,7 @@ use tokio::net::{UnixListener, UnixStream};
 
 use super::fixtures::{MemoryDisk, back_up, disk, empty, holds, submit};
 use super::repositories::Server;
-use crate::nbd::{NbdClient, serve, serve_unix};
+use crate::nbd::{NbdClient, serve, serve_unix, serve_until_idle};
 use crate::{BackupRequest, BlockSource, CHUNK_SIZE, DiskInput, Error, Incremental};
 
 async fn run(directory: &Path, program: &str, arguments: &[&str]) -> String {
@@ -134,4 +134,24 @@ async fn a_client_without_extensions_gets_simple_replies() {
         assert_eq!(near.read_u64().await.unwrap(), 7);
     }
     assert_eq!(&near.read_u16().await.unwrap().to_be_bytes(), b"cd");
+}
+
+#[tokio::test]
+async fn a_disk_server_runs_for_as_long_as_it_has_a_client() {
+    const IDLE: Duration = Duration::from_millis(300);
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("socket");
+    let listener = UnixListener::bind(&socket).unwrap();
+    let holder = UnixStream::connect(&socket).await.unwrap();
+    let content = Arc::new(MemoryDisk(Bytes::from_static(b"abcdef")));
+    let server = tokio::spawn(serve_until_idle(listener, content, IDLE));
+    for _ in 0..2 {
+        let client = NbdClient::connect_unix(&socket, "", None).await.unwrap();
+        assert_eq!(client.read_at(1, 2).await.unwrap(), b"bc"[..]);
+        drop(client);
+        tokio::time::sleep(2 * IDLE).await;
+    }
+    assert!(!server.is_finished());
+    drop(holder);
+    server.await.unwrap();
 }

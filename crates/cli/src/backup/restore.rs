@@ -2,11 +2,11 @@
 
 use clap::Args;
 use novacron_model::task::TaskStatus;
-use novacron_model::{Vm, Volume};
+use novacron_model::{Bytes, Vm, Volume};
 use serde_json::json;
 
 use super::NOUN;
-use crate::args::{WaitArgs, put};
+use crate::args::{WaitArgs, bandwidth, put};
 use crate::client::ApiRequest;
 use crate::decode::decode_field;
 use crate::failure::Result;
@@ -30,6 +30,12 @@ pub struct RestoreArgs {
     /// Start the new VM
     #[arg(long, conflicts_with = "disk")]
     start: bool,
+    /// Start the new VM from the repository at once, and fill its disks in the background
+    #[arg(long, conflicts_with_all = ["disk", "in_place"])]
+    instant: bool,
+    /// Limit per disk and second, such as 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
+    bandwidth: Option<Bytes>,
     /// Pool for the new volumes [default: the original pools]
     #[arg(long)]
     pool: Option<String>,
@@ -77,7 +83,9 @@ pub async fn run(session: &Session, args: RestoreArgs) -> Result<()> {
     put(&mut body, "name", args.name);
     put(&mut body, "disk", args.disk);
     put(&mut body, "pool", args.pool);
-    put(&mut body, "run", args.start.then_some("running"));
+    put(&mut body, "run", (args.start || args.instant).then_some("running"));
+    put(&mut body, "instant", args.instant.then_some(true));
+    put(&mut body, "bandwidth", args.bandwidth.map(|limit| limit.0));
     let path = NOUN.path(&session.project, &args.backup) + "/restore";
     let response = session.client.call(ApiRequest::post(path, &body)).await?;
     if session.is_table() {
@@ -86,6 +94,10 @@ pub async fn run(session: &Session, args: RestoreArgs) -> Result<()> {
             output::note(line.text);
         }
     }
-    let sentence = format!("{target} restored from {source}");
+    let sentence = if args.instant {
+        format!("{target} is running from {source} while its disks are filled in")
+    } else {
+        format!("{target} restored from {source}")
+    };
     task::wait_and_report(session, response, &args.wait, &sentence, Some(target_path)).await
 }

@@ -2,19 +2,19 @@
 //! the backup from being deleted. The volume's planner removes the section when it is complete.
 
 use novacron_model::backup::restore::{
-    BackupRestoreRequest, RestoreMode, RestorePhase, VolumeRestore,
+    BackupAttachRequest, BackupRestoreRequest, RestoreMode, RestorePhase, VolumeRestore,
 };
 use novacron_model::backup::{BackupData, BackupDisk};
 use novacron_model::compute::vm::Run;
 use novacron_model::request::DraftMeta;
 use novacron_model::storage::pool;
-use novacron_model::storage::volume::{VolumeSpec, VolumeStatus};
+use novacron_model::storage::volume::{DiskFormat, VolumeSpec, VolumeStatus};
 use novacron_model::task::{Action, TaskSpec};
 use novacron_model::{Backup, Error, Name, Object, Pool, Result, Task, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, Txn, object};
 use uuid::Uuid;
 
-use super::require_no_running_backup;
+use super::{check_bandwidth, require_no_running_backup};
 use crate::admission::{
     Admitted, ProjectRef, Request, check_not_deleting, require_unchanged, require_unchanged_record,
 };
@@ -30,6 +30,7 @@ pub(crate) struct RestoreSource<'a> {
     pub backup: &'a Object<Backup>,
     pub data: &'a BackupData,
     pub body: &'a BackupRestoreRequest,
+    pub mode: RestoreMode,
 }
 
 /// Restores a backup as a new VM or volume, or over the disks of a stopped VM.
@@ -38,11 +39,13 @@ pub fn restore(
     backup: &Object<Backup>,
     body: &BackupRestoreRequest,
 ) -> Result<Admitted> {
-    check_not_deleting(backup)?;
     check_options(body)?;
-    let incomplete = || Error::conflict(format!("backup \"{}\" is not complete", backup.name()));
-    let data = backup.status.data.as_ref().ok_or_else(incomplete)?;
-    let source = RestoreSource { backup, data, body };
+    let mode = match (body.in_place, body.instant) {
+        (true, _) => RestoreMode::InPlace,
+        (_, true) => RestoreMode::Instant,
+        _ => RestoreMode::Copy,
+    };
+    let source = RestoreSource { backup, data: complete_data(backup)?, body, mode };
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(request.project_ref()?.uid), backup);
     let task = match &body.disk {
@@ -53,12 +56,46 @@ pub fn restore(
     Ok(Admitted::task(txn, task))
 }
 
+/// Attaches a disk of a backup to a VM, as a new read-only volume.
+pub fn attach(
+    request: &mut Request<'_>,
+    backup: &Object<Backup>,
+    body: &BackupAttachRequest,
+) -> Result<Admitted> {
+    let (data, scope) = (complete_data(backup)?, Some(request.project_ref()?.uid));
+    let vm_name = body.vm.as_ref().unwrap_or(&backup.spec.vm);
+    let target = object::expect::<Vm>(request.state, scope, vm_name.as_str())?;
+    // The pool of the VM's own disks is one that its node can use, also after a failover.
+    let first = target.spec.disks.first().and_then(|disk| disk.volume.as_ref());
+    let first = first.map(|name| object::get::<Volume>(request.state, scope, name.as_str()));
+    let pool = first.transpose()?.flatten().map(|volume| volume.spec.pool);
+    let options = BackupRestoreRequest { pool, ..BackupRestoreRequest::default() };
+    let source = RestoreSource { backup, data, body: &options, mode: RestoreMode::ReadOnly };
+    let no_disks = || Error::conflict(format!("backup \"{}\" has no disks", backup.name()));
+    let disk = match &body.disk {
+        Some(name) => source.disk(name)?,
+        None => data.disks.first().ok_or_else(no_disks)?,
+    };
+    let mut txn = Txn::new();
+    require_unchanged(&mut txn, scope, backup);
+    let task = vm::attach_backup(request, &mut txn, &target, (&source, disk), body.name.as_ref())?;
+    Ok(Admitted::task(txn, task))
+}
+
+fn complete_data(backup: &Object<Backup>) -> Result<&BackupData> {
+    check_not_deleting(backup)?;
+    let incomplete = || Error::conflict(format!("backup \"{}\" is not complete", backup.name()));
+    backup.status.data.as_ref().ok_or_else(incomplete)
+}
+
 fn check_options(body: &BackupRestoreRequest) -> Result<()> {
+    check_bandwidth(body.bandwidth).map_err(|error| error.at("bandwidth"))?;
     let creates_vm = !body.in_place && body.disk.is_none();
     let options = [
         ("run", body.run != Run::Stopped && !creates_vm),
         ("networks", !body.networks.is_empty() && !creates_vm),
         ("disconnected", body.disconnected && !creates_vm),
+        ("instant", body.instant && !creates_vm),
         ("pool", body.pool.is_some() && body.in_place),
     ];
     match options.iter().find(|(_, is_misplaced)| *is_misplaced) {
@@ -100,7 +137,8 @@ impl RestoreSource<'_> {
         let mut spec = VolumeSpec {
             size: disk.size,
             pool,
-            format: disk.format,
+            // Only qcow2 can be backed by another disk.
+            format: if self.mode == RestoreMode::Copy { disk.format } else { DiskFormat::Qcow2 },
             image: None,
             image_disk: None,
             source: None,
@@ -126,7 +164,7 @@ impl RestoreSource<'_> {
         for (disk, volume) in targets {
             let restore = VolumeRestore {
                 request: id,
-                mode: if self.body.in_place { RestoreMode::InPlace } else { RestoreMode::Copy },
+                mode: self.mode,
                 backup: Name::new(backup.name())?,
                 backup_uid: backup.meta.uid,
                 id: self.data.id,
@@ -134,7 +172,8 @@ impl RestoreSource<'_> {
                 key: backup.spec.key.clone(),
                 disk: disk.clone(),
                 first_volume: first_volume.clone(),
-                machine_state: self.body.disk.is_none(),
+                machine_state: self.body.disk.is_none() && self.mode != RestoreMode::ReadOnly,
+                bandwidth: self.body.bandwidth,
             };
             let volume_key = key::object::<Volume>(Some(project), volume.as_str());
             let marker = key::section(&volume_key, unused_volume::UNUSED);
@@ -233,8 +272,18 @@ fn overwritten_volume(
 pub(crate) fn check_complete(volume: &Object<Volume>) -> Result<()> {
     let Some(restore) = volume.status.unfinished_restore() else { return Ok(()) };
     let (name, backup) = (volume.name(), &restore.backup);
+    if volume.status.is_read_only() {
+        let message = format!("volume \"{name}\" is a read-only view of backup \"{backup}\"");
+        let hint = format!("remove it with `novacron backup detach {name}`");
+        return Err(Error::conflict(message).hint(hint));
+    }
     Err(Error::conflict(format!("volume \"{name}\" is being restored from backup \"{backup}\""))
         .hint("wait until the restore is done"))
+}
+
+/// Like [`check_complete`], but allows a read-only view of a backup.
+pub(crate) fn check_not_being_written(volume: &Object<Volume>) -> Result<()> {
+    if volume.status.is_read_only() { Ok(()) } else { check_complete(volume) }
 }
 
 /// Applies [`check_complete`] to all disks of a VM.
@@ -243,9 +292,18 @@ pub(crate) fn check_disks_complete(
     project: &ProjectRef,
     vm: &Object<Vm>,
 ) -> Result<()> {
+    check_disks(state, project, vm, check_complete)
+}
+
+pub(super) fn check_disks(
+    state: &Snapshot,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+    check: fn(&Object<Volume>) -> Result<()>,
+) -> Result<()> {
     for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         let volume = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
-        volume.as_ref().map_or(Ok(()), check_complete)?;
+        volume.as_ref().map_or(Ok(()), check)?;
     }
     Ok(())
 }

@@ -22,6 +22,7 @@ use crate::plan::Plan;
 use crate::storage::pending_image;
 
 mod attach;
+mod attach_backup;
 mod check;
 mod clone;
 mod create;
@@ -44,6 +45,7 @@ mod sync_spec;
 mod update;
 
 pub use attach::{attach, detach};
+pub(crate) use attach_backup::attach_backup;
 pub use clone::clone;
 pub(crate) use from_backup::create_from_backup;
 pub use migrate::migrate;

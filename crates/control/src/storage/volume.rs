@@ -77,6 +77,7 @@ impl Resource for Volume {
         }
         if old.spec.size != new.spec.size {
             check_new_size(old, new.spec.size)?;
+            crate::backup::restore::check_complete(old)?;
             volume_copy::require_no_copies(request.state, &mut txn, old)?;
         }
         check_limits(new.spec.limits.as_ref(), "spec.limits")?;

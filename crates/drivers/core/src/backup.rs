@@ -76,6 +76,24 @@ pub struct DiskWriter {
     pub done: BoxFuture<'static, Result<()>>,
 }
 
+/// A connection to the process that serves a backup's disk to a volume's guest. The process
+/// outlives the daemon, and exits a few seconds after its last connection has closed.
+pub struct BackupServer {
+    pub source: DiskSource,
+    /// Completes when the process exits. Dropping it closes the connection.
+    pub exited: BoxFuture<'static, ()>,
+}
+
+/// The state of the copy from a live disk's backing image into the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fill {
+    /// The guest does not have the disk.
+    NotOpen,
+    Running,
+    /// The disk is durable and no longer needs its backing image.
+    Complete,
+}
+
 #[async_trait]
 pub trait Backups: Send + Sync {
     async fn bitmaps(&self, handle: Option<&Handle>, disk: &DiskLayers)
@@ -103,4 +121,32 @@ pub trait Backups: Send + Sync {
 
     /// Starts to overwrite a disk that no guest uses. `is_empty` allows it to skip zeros.
     async fn write_disk(&self, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter>;
+
+    /// Connects to a volume's server if it is running, also one that an earlier daemon started.
+    /// The guest of `vm` can reconnect to it afterwards.
+    async fn find_server(&self, volume: Uuid, vm: Option<Uuid>) -> Result<Option<BackupServer>>;
+
+    /// Like [`Self::find_server`], but starts the server if needed. `config` is the JSON form of
+    /// the backup engine's `DiskServerConfig`.
+    async fn start_server(
+        &self,
+        volume: Uuid,
+        vm: Option<Uuid>,
+        config: &[u8],
+    ) -> Result<BackupServer>;
+
+    /// Removes the files of a volume's server. Its open connections continue.
+    async fn forget_server(&self, volume: Uuid) -> Result<()>;
+
+    /// Starts to copy the data of a disk's backing image into the disk, or checks on that copy.
+    /// After an error, the next call continues the copy. `bandwidth` is in bytes per second.
+    async fn fill_live(
+        &self,
+        handle: &Handle,
+        disk: &DiskSource,
+        bandwidth: Option<Bytes>,
+    ) -> Result<Fill>;
+
+    /// Does the same for a disk that no guest uses. The work can be dropped and continued later.
+    async fn fill_stopped(&self, disk: &DiskLayers) -> Result<()>;
 }

@@ -1,16 +1,21 @@
 //! The `backups` capability. QEMU serves the disks that a guest has open (`live`), and QEMU's tools
 //! serve the others (`offline`).
 
+mod fill;
 mod live;
 mod offline;
+mod server;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_driver::Handle;
-use novacron_driver::backup::{Backups, Capture, DirtyBitmap, DiskExport, DiskLayers, DiskWriter};
-use novacron_model::Result;
+use novacron_driver::backup::{
+    BackupServer, Backups, Capture, DirtyBitmap, DiskExport, DiskLayers, DiskWriter, Fill,
+};
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Bytes, Result};
 use novacron_storage::QemuImg;
 use uuid::Uuid;
 
@@ -106,5 +111,43 @@ impl Backups for QemuHypervisor {
 
     async fn write_disk(&self, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter> {
         offline::write(self.qemu_img_binary(), disk, is_empty)
+    }
+
+    async fn find_server(&self, volume: Uuid, vm: Option<Uuid>) -> Result<Option<BackupServer>> {
+        let lock = self.shared.guest_lock(volume);
+        let _guard = lock.lock().await;
+        self.connect_server(volume, vm).await
+    }
+
+    async fn start_server(
+        &self,
+        volume: Uuid,
+        vm: Option<Uuid>,
+        config: &[u8],
+    ) -> Result<BackupServer> {
+        let lock = self.shared.guest_lock(volume);
+        let _guard = lock.lock().await;
+        if let Some(server) = self.connect_server(volume, vm).await? {
+            return Ok(server);
+        }
+        self.spawn_server(volume, config).await?;
+        self.connect_server(volume, vm).await?.ok_or_else(server::exited)
+    }
+
+    async fn forget_server(&self, volume: Uuid) -> Result<()> {
+        self.remove_server_files(volume)
+    }
+
+    async fn fill_live(
+        &self,
+        handle: &Handle,
+        disk: &DiskSource,
+        bandwidth: Option<Bytes>,
+    ) -> Result<Fill> {
+        self.guest(handle)?.fill(disk, bandwidth).await
+    }
+
+    async fn fill_stopped(&self, disk: &DiskLayers) -> Result<()> {
+        offline::fill(self.qemu_img_binary(), disk).await
     }
 }

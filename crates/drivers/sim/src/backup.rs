@@ -2,17 +2,20 @@
 //! no change tracking.
 
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::FutureExt;
 use novacron_backup::BlockSource;
-use novacron_backup::nbd::{NbdClient, serve};
+use novacron_backup::nbd::{DiskServerConfig, NbdClient, serve};
 use novacron_driver::Handle;
 use novacron_driver::backup::{
-    Backups, Capture, CaptureDisk, DirtyBitmap, DiskExport, DiskLayers, DiskWriter, NbdExport,
+    BackupServer, Backups, Capture, CaptureDisk, DirtyBitmap, DiskExport, DiskLayers, DiskWriter,
+    Fill, NbdExport,
 };
-use novacron_model::{Error, Result};
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::{Bytes, Error, Result};
 use uuid::Uuid;
 
 use super::SimHypervisor;
@@ -102,4 +105,73 @@ impl Backups for SimHypervisor {
         };
         Ok(DiskWriter { stream: Box::new(local), done: done.boxed() })
     }
+
+    async fn find_server(&self, volume: Uuid, _: Option<Uuid>) -> Result<Option<BackupServer>> {
+        let is_running = self.world.lock().disks.contains_key(&server_key(&volume.to_string()));
+        Ok(is_running.then(|| server(volume)))
+    }
+
+    /// The server is a disk in the simulated world that holds the backup's number.
+    async fn start_server(
+        &self,
+        volume: Uuid,
+        _: Option<Uuid>,
+        config: &[u8],
+    ) -> Result<BackupServer> {
+        let failed = |error: novacron_backup::Error| Error::unavailable(error.to_string());
+        let config: DiskServerConfig =
+            serde_json::from_slice(config).map_err(|error| Error::internal(error.to_string()))?;
+        let disk = config.open().await.map_err(failed)?;
+        let data = disk.read_at(0, size_of::<u64>()).await.map_err(failed)?;
+        let number = data.first_chunk().copied().map_or(0, u64::from_be_bytes);
+        self.world.change_disk(&server_key(&volume.to_string()), |disk| disk.written = number);
+        Ok(server(volume))
+    }
+
+    async fn forget_server(&self, volume: Uuid) -> Result<()> {
+        self.world.put_disk(&server_key(&volume.to_string()), None);
+        Ok(())
+    }
+
+    async fn fill_live(
+        &self,
+        handle: &Handle,
+        disk: &DiskSource,
+        _: Option<Bytes>,
+    ) -> Result<Fill> {
+        let key = disk_key(disk);
+        if !self.world.update_guest(handle, |guest| Ok(guest.drives.contains_key(&key)))? {
+            return Ok(Fill::NotOpen);
+        }
+        self.fill(&key);
+        Ok(Fill::Complete)
+    }
+
+    async fn fill_stopped(&self, disk: &DiskLayers) -> Result<()> {
+        self.fill(&disk_key(&disk.source));
+        Ok(())
+    }
+}
+
+impl SimHypervisor {
+    /// Gives a disk its server's number, unless the guest has written another. A disk's file is
+    /// named after its volume.
+    fn fill(&self, disk: &Path) {
+        let volume = disk.file_stem().unwrap_or_default().to_string_lossy();
+        let number = self.world.disk(&server_key(&volume)).written;
+        self.world.change_disk(disk, |disk| {
+            if disk.written == 0 {
+                disk.written = number;
+            }
+        });
+    }
+}
+
+fn server_key(volume: &str) -> PathBuf {
+    Path::new("/nbd").join(volume)
+}
+
+fn server(volume: Uuid) -> BackupServer {
+    let source = DiskSource::Nbd(server_key(&volume.to_string()));
+    BackupServer { source, exited: futures::future::pending().boxed() }
 }

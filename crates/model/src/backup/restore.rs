@@ -7,6 +7,7 @@ use uuid::Uuid;
 use crate::compute::vm::Run;
 use crate::error::Error;
 use crate::name::Name;
+use crate::units::Bytes;
 
 /// Body of `restore` of a backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -36,6 +37,27 @@ pub struct BackupRestoreRequest {
     /// Give the new VM no network connection.
     #[serde(default)]
     pub disconnected: bool,
+    /// Let the new VM run from the repository while its disks are filled in. They become qcow2.
+    #[serde(default)]
+    pub instant: bool,
+    /// Limit per disk in bytes per second; unlimited if absent. With `instant`, it does not apply
+    /// to the guest's own reads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bytes>,
+}
+
+/// Body of `attach` of a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupAttachRequest {
+    /// The VM that gets the disk. Defaults to the VM of the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm: Option<Name>,
+    /// The disk's name in the backup. Defaults to the first disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<Name>,
+    /// Name of the read-only volume. Defaults to `VM-backup`, with a number if that is taken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<Name>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -63,6 +85,9 @@ pub struct VolumeRestore {
     pub first_volume: Name,
     /// The VM's UEFI variables and TPM state are restored too.
     pub machine_state: bool,
+    /// In bytes per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bytes>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -72,6 +97,10 @@ pub enum RestoreMode {
     Copy,
     /// The volume is overwritten. Its VM does not start meanwhile.
     InPlace,
+    /// The volume is new and usable at once. It is backed by the backup until it is complete.
+    Instant,
+    /// The volume is a read-only view of the backup, and holds no data of its own.
+    ReadOnly,
 }
 
 /// The progress of a restore that continues after its volume is ready.
@@ -98,6 +127,26 @@ impl crate::storage::volume::VolumeStatus {
     /// The progress of this restore, once the volume's node has reported any.
     pub fn restore_progress(&self, request: Uuid) -> Option<&RestoreProgress> {
         self.restored.as_ref().filter(|progress| progress.request == request)
+    }
+
+    /// The restore whose backup must be served to the volume's guest.
+    pub fn served_restore(&self) -> Option<&VolumeRestore> {
+        self.unfinished_restore()
+            .filter(|restore| matches!(restore.mode, RestoreMode::Instant | RestoreMode::ReadOnly))
+    }
+
+    /// Whether the volume is a read-only view of a backup.
+    pub fn is_read_only(&self) -> bool {
+        self.restoring.as_ref().is_some_and(|restore| restore.mode == RestoreMode::ReadOnly)
+    }
+
+    /// Describes the unfinished restore of a volume that is otherwise ready.
+    pub(crate) fn restore_reason(&self) -> Option<String> {
+        let restore = self.unfinished_restore()?;
+        let what = if self.is_read_only() { "read-only view of" } else { "being restored from" };
+        let error = self.restore_progress(restore.request).and_then(|it| it.error.as_ref());
+        let error = error.map(|error| format!(": {}", error.message)).unwrap_or_default();
+        Some(format!("{what} backup \"{}\"{error}", restore.backup))
     }
 
     /// The restore that has yet to complete the volume's content.

@@ -50,7 +50,8 @@ impl Kind for Volume {
             }
             Some(data) => {
                 let error = data.limit_error.as_ref();
-                (VolumeState::Ready, error.map(|error| error.message.clone()))
+                let reason = error.map(|error| error.message.clone());
+                (VolumeState::Ready, reason.or_else(|| status.restore_reason()))
             }
         };
     }

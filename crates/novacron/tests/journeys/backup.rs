@@ -3,4 +3,5 @@
 mod crashes;
 mod fixture;
 mod recovery;
+mod served;
 mod shadow_copy;

@@ -216,6 +216,7 @@ impl Attempt<'_> {
         disks: Vec<DiskInput>,
     ) -> Result<BackupRequest> {
         let (backup, vm) = (self.backup, self.vm);
+        let definition = self.definition(&described)?;
         let crash_reason = captured.consistent.as_ref().err().map(|error| error.message.clone());
         let data = BackupData {
             id: backup.meta.uid,
@@ -233,7 +234,7 @@ impl Attempt<'_> {
         let (name, labels) = (Name::new(backup.name())?, backup.meta.labels.clone());
         let metadata = Metadata { name, vm: backup.spec.vm.clone(), labels, attempt, data };
         let unencodable = |error: serde_json::Error| Error::internal(error.to_string());
-        let definition = serde_json::to_vec(&self.definition()?).map_err(unencodable)?;
+        let definition = serde_json::to_vec(&definition).map_err(unencodable)?;
         let mut attachments = BTreeMap::from([(DEFINITION.to_owned(), definition)]);
         attachments.extend(captured.firmware.clone().map(|archive| (FIRMWARE.to_owned(), archive)));
         Ok(BackupRequest {
@@ -247,9 +248,16 @@ impl Attempt<'_> {
         })
     }
 
-    fn definition(&self) -> Result<VmDefinition> {
+    fn definition(&self, disks: &[BackupDisk]) -> Result<VmDefinition> {
         let (state, project) = (self.node.store.snapshot(), Some(project_of(self.vm_key)?));
         let mut spec = self.vm.spec.clone();
+        // Attached backups are left out.
+        for disk in &self.vm.spec.disks {
+            if disks.iter().all(|stored| stored.name != disk.name) {
+                spec.disks.retain(|other| other.name != disk.name);
+                spec.boot.retain(|name| name != disk.name.as_str());
+            }
+        }
         if let Some(cloud_init) = &mut spec.cloud_init {
             cloud_init.password = None;
         }

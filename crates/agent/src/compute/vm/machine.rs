@@ -67,7 +67,7 @@ fn readiness(
     if status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
         return Disks::Failed(format!("volume \"{name}\" is stored on another node"));
     }
-    if status.unfinished_restore().is_some() {
+    if status.unfinished_restore().is_some() && status.served_restore().is_none() {
         return Disks::Waiting(format!("volume \"{name}\" is being restored from a backup"));
     }
     if let Some(copy) = volume_clone::in_progress(state, volume) {
@@ -238,7 +238,10 @@ pub(super) async fn drive(
     volume.spec.pool = storage_migration::pool_here(node, vm, &volume);
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     let format = volume.spec.format;
-    let backing = backing(node, state, key, &volume.spec).await?;
+    let backing = match backing(node, state, key, &volume.spec).await? {
+        Some(image) => Some((DiskSource::File(image.path), image.format)),
+        None => crate::backup::served::backing(node, key, &volume).await?,
+    };
     let stored_pool = object::get::<novacron_model::Pool>(state, None, volume.spec.pool.as_str())?;
     let shared = stored_pool.is_some_and(|pool| pool.spec.shared);
     Ok(Drive {
@@ -247,8 +250,8 @@ pub(super) async fn drive(
         boot_index: boot_index(&vm.spec, disk.name.as_str()),
         source: pool.volumes().source(volume.meta.uid, format).await?,
         format,
-        backing: backing.map(|disk| (DiskSource::File(disk.path), disk.format)),
-        read_only: false,
+        backing,
+        read_only: volume.status.is_read_only(),
         limits: volume.spec.limits.unwrap_or_default(),
         shared,
     })

@@ -166,6 +166,7 @@ pub fn detach(
         return Err(Error::conflict(message).at("volume"));
     };
     check_not_in_snapshot(request.state, vm, &found_volume)?;
+    crate::backup::restore::check_not_being_written(&found_volume)?;
     let mut new = vm.clone();
     new.spec.disks.retain(|disk| disk.volume.as_ref() != Some(&body.volume));
     if new.spec.disks.len() == vm.spec.disks.len() {

@@ -73,6 +73,16 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Resul
     Ok(DiskWriter { stream: Box::new(local), done: done.boxed() })
 }
 
+/// Copies the data of the disk's backing image into the disk.
+pub(super) async fn fill(qemu_img: &Path, disk: &DiskLayers) -> Result<()> {
+    let mut command = Command::new(qemu_img);
+    if let Some((DiskSource::Nbd(socket), _)) = &disk.backing {
+        command.current_dir(socket.parent().unwrap_or(socket));
+    }
+    command.args(["rebase", "-t", "writeback", "-b", "", "--image-opts"]).arg(image_options(disk)?);
+    finish_writing(spawn(command.stdin(Stdio::null()), "qemu-img")?, &disk.source).await
+}
+
 async fn finish_writing(child: Child, disk: &DiskSource) -> Result<()> {
     wait(child, disk).await?;
     // `qemu-img` ignores errors of its final flush.

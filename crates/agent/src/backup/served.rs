@@ -1,0 +1,192 @@
+//! Volumes that are backed by a backup: instant restores and attached backups.
+//!
+//! Such a volume is an empty qcow2 disk on top of an NBD server. Its actor restarts the server if
+//! it exits. For an instant restore, the actor also has the backup copied into the disk, by the
+//! guest's hypervisor or, while the VM is stopped, by a disk tool.
+
+use std::time::Duration;
+
+use novacron_backup::nbd::DiskServerConfig;
+use novacron_driver::Handle;
+use novacron_driver::backup::{BackupServer, DiskLayers, Fill};
+use novacron_model::backup::restore::{RestoreMode, RestorePhase, RestoreProgress, VolumeRestore};
+use novacron_model::compute::vm::VmState;
+use novacron_model::monitoring::event::Level;
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Error, Object, Result, Vm, Volume, key};
+use novacron_store::{Key, Snapshot, object};
+use tokio::time::sleep;
+
+use super::{commit, current, disks, driver, repository, run_while};
+use crate::node::{Node, project_of};
+use crate::report;
+use crate::storage::volume_lock::VolumeLockGuard;
+
+const FILL_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long after a failure the guest or server that caused it may still exist.
+const EXIT_DELAY: Duration = Duration::from_secs(1);
+
+/// The restore for which the volume needs a running server now.
+pub(crate) fn pending(volume: &Object<Volume>) -> Option<&VolumeRestore> {
+    let status = &volume.status;
+    status.served_restore().filter(|_| !status.is_read_only() || status.attachment.is_some())
+}
+
+/// The backup that backs a volume, if any. Starts its server. `key` is that of any object in the
+/// volume's project.
+pub(crate) async fn backing(
+    node: &Node,
+    key: &Key,
+    volume: &Object<Volume>,
+) -> Result<Option<(DiskSource, DiskFormat)>> {
+    let Some(source) = volume.status.served_restore() else { return Ok(None) };
+    let key = &Key::from(key::object::<Volume>(Some(project_of(key)?), volume.name()));
+    let server = Served { node, key, volume, source }.connect().await.map_err(|error| {
+        let (name, backup) = (volume.name(), &source.backup);
+        let message = format!("volume \"{name}\" cannot read backup \"{backup}\": {error}");
+        Error::new(error.code, message)
+    })?;
+    Ok(Some((server.source, DiskFormat::Raw)))
+}
+
+/// Serves a volume until it is complete or changes. After an error, the caller must try again.
+pub(crate) async fn run(
+    node: &Node,
+    key: &Key,
+    volume: &Object<Volume>,
+    source: &VolumeRestore,
+) -> Result<()> {
+    let served = Served { node, key, volume, source };
+    let is_wanted = |state: &Snapshot| {
+        current::<Volume>(node, state, key, volume.meta.uid).is_some_and(|now| {
+            now.meta.generation == volume.meta.generation
+                && now.status.attachment == volume.status.attachment
+                && pending(&now).is_some()
+        })
+    };
+    match run_while(node, is_wanted, Box::pin(served.serve())).await {
+        None => Ok(()),
+        // The lock keeps a guest from starting on top of a server that nobody would restart.
+        Some(Ok(_locks)) => {
+            served.report(RestorePhase::Done, None).await?;
+            driver(node)?.forget_server(volume.meta.uid).await
+        }
+        Some(Err(error)) => {
+            served.report(RestorePhase::Writing, Some(error.clone())).await?;
+            Err(error)
+        }
+    }
+}
+
+struct Served<'a> {
+    node: &'a Node,
+    key: &'a Key,
+    volume: &'a Object<Volume>,
+    source: &'a VolumeRestore,
+}
+
+impl Served<'_> {
+    async fn connect(&self) -> Result<BackupServer> {
+        let (driver, uid, source) = (driver(self.node)?, self.volume.meta.uid, self.source);
+        let vm = self.volume.status.attachment.as_ref().map(|attachment| attachment.vm_uid);
+        if let Some(server) = driver.find_server(uid, vm).await? {
+            return Ok(server);
+        }
+        let (location, key) =
+            repository::decrypt(self.node, self.key, &source.repository, &source.key).await?;
+        let (backup, disk) = (source.id.to_string(), source.disk.to_string());
+        let config = DiskServerConfig { location, key: key.export(), backup, disk };
+        let config = serde_json::to_vec(&config).map_err(|it| Error::internal(it.to_string()))?;
+        driver.start_server(uid, vm, &config).await
+    }
+
+    /// Returns only when an instant restore is complete, with the volume's lock.
+    async fn serve(&self) -> Result<VolumeLockGuard> {
+        loop {
+            let BackupServer { source, exited } = self.connect().await?;
+            let work = async {
+                if self.source.mode == RestoreMode::Instant {
+                    return self.fill(source).await;
+                }
+                self.report(RestorePhase::Writing, None).await?;
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                () = exited => tracing::warn!(key = %self.key, "a backup's NBD server has exited"),
+                result = work => return result,
+            }
+            sleep(EXIT_DELAY).await;
+        }
+    }
+
+    async fn fill(&self, server: DiskSource) -> Result<VolumeLockGuard> {
+        let (node, driver) = (self.node, driver(self.node)?);
+        let own = disks::layers_of(node, &node.store.snapshot(), self.key, self.volume).await?;
+        let layers = DiskLayers { backing: Some((server, DiskFormat::Raw)), ..own };
+        loop {
+            let locks = node.volume_locks.lock(vec![self.volume.meta.uid]).await;
+            match self.fill_live(&layers.source).await? {
+                Fill::Complete => return Ok(locks),
+                Fill::Running => {}
+                Fill::NotOpen => {
+                    let is_unused = |state: &Snapshot| self.is_vm_at_rest(state);
+                    let filled = run_while(node, is_unused, driver.fill_stopped(&layers)).await;
+                    if filled.transpose()?.is_some() {
+                        return Ok(locks);
+                    }
+                }
+            }
+            drop(locks);
+            sleep(FILL_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn fill_live(&self, disk: &DiskSource) -> Result<Fill> {
+        let Some(handle) = self.guest().await? else { return Ok(Fill::NotOpen) };
+        let result = driver(self.node)?.fill_live(&handle, disk, self.source.bandwidth).await;
+        if result.is_err() {
+            sleep(EXIT_DELAY).await;
+            if self.guest().await?.as_ref() != Some(&handle) {
+                return Ok(Fill::NotOpen);
+            }
+        }
+        result
+    }
+
+    async fn guest(&self) -> Result<Option<Handle>> {
+        match &self.volume.status.attachment {
+            Some(attachment) => self.node.config.hypervisor.find(attachment.vm_uid).await,
+            None => Ok(None),
+        }
+    }
+
+    /// Whether no guest is waiting for the volume's lock.
+    fn is_vm_at_rest(&self, state: &Snapshot) -> bool {
+        let Some(attachment) = &self.volume.status.attachment else { return true };
+        let vm = object::get::<Vm>(state, project_of(self.key).ok(), attachment.vm.as_str());
+        let state = vm.ok().flatten().map(|vm| vm.status.state);
+        matches!(state, Some(VmState::Stopped | VmState::Failed))
+    }
+
+    async fn report(&self, phase: RestorePhase, error: Option<Error>) -> Result<()> {
+        let (node, state) = (self.node, self.node.store.snapshot());
+        let progress = RestoreProgress { request: self.source.request, phase, error };
+        let old = object::section::<RestoreProgress>(&state, self.key.as_str(), "restored")?;
+        if old.as_ref() == Some(&progress) {
+            return Ok(());
+        }
+        let mut txn = report::section(&state, self.key, "restored", &progress)?;
+        let (name, backup) = (self.volume.name(), &self.source.backup);
+        if let Some(error) = &progress.error {
+            let text = format!("volume \"{name}\" cannot read backup \"{backup}\": {error}");
+            let kind = "volume.backup_unreadable";
+            report::add_event(&mut txn, node, self.volume, Level::Warning, kind, text)?;
+        } else if phase == RestorePhase::Done {
+            let text = format!("volume \"{name}\" no longer depends on backup \"{backup}\"");
+            report::add_event(&mut txn, node, self.volume, Level::Info, "volume.restored", text)?;
+        }
+        commit(node, &state, self.key, txn).await
+    }
+}

@@ -1,0 +1,87 @@
+//! A server for one disk of a backup, from which a running guest reads.
+//!
+//! It runs for as long as it has clients, so nobody needs to know its process to stop it.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::net::UnixListener;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::serve;
+use crate::{BlockSource, DiskReader, Error, Location, Repository, Result};
+
+/// How long a read waits for a repository that is down before the guest gets an I/O error.
+const OUTAGE_MAX: Duration = Duration::from_mins(2);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Everything that a server needs. It holds secrets, so pass it through a pipe.
+#[derive(Serialize, Deserialize)]
+pub struct DiskServerConfig {
+    pub location: Location,
+    /// The result of [`crate::Key::export`].
+    pub key: String,
+    /// The backup's id.
+    pub backup: String,
+    pub disk: String,
+}
+
+impl DiskServerConfig {
+    /// Opens the disk. Its reads wait out a short outage of the repository.
+    pub async fn open(&self) -> Result<Arc<dyn BlockSource>> {
+        let repository = Repository::open(&self.location).await?;
+        let namespace = repository.namespace(&self.key.parse()?).await?;
+        Ok(Arc::new(Retrying(namespace.open_disk(&self.backup, &self.disk).await?)))
+    }
+}
+
+struct Retrying(DiskReader);
+
+#[async_trait]
+impl BlockSource for Retrying {
+    fn size(&self) -> u64 {
+        self.0.size()
+    }
+
+    async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
+        let deadline = Instant::now() + OUTAGE_MAX;
+        loop {
+            match self.0.read_at(offset, length).await {
+                Err(Error::Unreachable(_) | Error::Storage(_) | Error::NotRepository(_))
+                    if Instant::now() < deadline =>
+                {
+                    sleep(RETRY_DELAY).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn allocated(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
+        self.0.allocated(range).await
+    }
+}
+
+/// Serves `disk` as the default export until no connection has been open for `idle`.
+pub async fn serve_until_idle(listener: UnixListener, disk: Arc<dyn BlockSource>, idle: Duration) {
+    let mut connections = JoinSet::new();
+    loop {
+        let is_idle = connections.is_empty();
+        tokio::select! {
+            biased;
+            accepted = listener.accept() => match accepted {
+                Ok((stream, _)) => drop(connections.spawn(serve(stream, "", disk.clone()))),
+                // A lack of descriptors must not end the connections that are open.
+                Err(_) if !is_idle => sleep(RETRY_DELAY).await,
+                Err(_) => return,
+            },
+            _ = connections.join_next(), if !is_idle => {}
+            () = sleep(idle), if is_idle => return,
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Adds a read-only view of a backup's disk to a VM, so that its guest can copy files from it.
+
+use novacron_model::backup::BackupDisk;
+use novacron_model::compute::vm::{Disk, DiskBus};
+use novacron_model::task::Action;
+use novacron_model::{Name, Object, Result, Vm, Volume, key};
+use novacron_store::{Snapshot, Txn};
+use uuid::Uuid;
+
+use super::{check_not_deleting_or_migrating, ha, hardware, put_spec};
+use crate::admission::Request;
+use crate::backup::restore::RestoreSource;
+use crate::storage::volume;
+use crate::task::{self, Watched};
+
+/// Leaves space in a volume's name of 63 characters for the disk's name.
+const STEM_MAX: usize = 50;
+
+/// Creates the volume, attaches it as the VM's last disk, and returns the task.
+pub(crate) fn attach_backup(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    vm: &Object<Vm>,
+    (source, stored): (&RestoreSource<'_>, &BackupDisk),
+    name: Option<&Name>,
+) -> Result<Uuid> {
+    check_not_deleting_or_migrating(vm)?;
+    let (state, project) = (request.state, request.project_ref()?);
+    let (disk_name, default_name) = free_names(state, project.uid, vm);
+    let name = name.cloned().map_or_else(|| Name::new(default_name), Ok)?;
+    let created = [source.new_volume(request, txn, stored, name.to_string())?];
+    let mut new = vm.clone();
+    new.spec.disks.push(Disk {
+        name: Name::new(disk_name)?,
+        volume: Some(name.clone()),
+        size: None,
+        pool: None,
+        image: None,
+        owned: true,
+        // A SATA disk cannot be read-only.
+        bus: Some(DiskBus::Virtio),
+    });
+    hardware::check(&new.spec)?;
+    ha::check(state, &project, &new.spec, &created)?;
+    let new = put_spec(txn, state, vm, new, None)?;
+    let [(created, rows)] = created;
+    request.put_new(txn, &created, rows)?;
+    volume::attach(txn, state, &key::object::<Volume>(Some(project.uid), name.as_str()), vm)?;
+    let (backup, vm_name) = (source.backup.name(), vm.name());
+    let text = format!("backup \"{backup}\" was attached to VM \"{vm_name}\" as volume \"{name}\"");
+    request.record_event(txn, "backup.attached", &vm.reference(), text)?;
+    let vm_key = key::object::<Vm>(Some(project.uid), vm_name);
+    let watched = Watched { order: new.meta.generation, also: Some(vm_key) };
+    let task = task::begin_watching(request, txn, Action::Attach, &created, watched)?;
+    source.begin(request, txn, task, &[(stored.name.clone(), name)])?;
+    Ok(task)
+}
+
+/// The first of `backup`, `backup-2` and so on that no disk has, and the volume name for it.
+fn free_names(state: &Snapshot, project: Uuid, vm: &Object<Vm>) -> (String, String) {
+    let stem: String = vm.name().chars().take(STEM_MAX).collect();
+    let (mut disk, mut number) = ("backup".to_owned(), 1);
+    loop {
+        let volume = format!("{stem}-{disk}");
+        if vm.spec.disks.iter().all(|other| other.name.as_str() != disk)
+            && state.get(&key::object::<Volume>(Some(project), &volume)).is_none()
+        {
+            return (disk, volume);
+        }
+        number += 1;
+        disk = format!("backup-{number}");
+    }
+}

@@ -1,0 +1,79 @@
+//! `novacron nbd-server`: serves one disk of a backup to a guest, for an instant restore or an
+//! attached backup. The daemon starts it, and it outlives the daemon.
+//!
+//! It reads its configuration from stdin, and prints one line: `ready`, or an error message.
+
+use std::fs::{self, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use clap::Args as ClapArgs;
+use novacron_backup::Location;
+use novacron_backup::nbd::{DiskServerConfig, serve_until_idle};
+use rustix::process::{Gid, Resource, Rlimit, Uid};
+use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
+
+/// The process name differs from the daemon's, so that killing the daemon by name spares it.
+const NAME: &str = "novacron-nbd";
+/// How long it waits for a new client. The key stays in memory until then.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const NOBODY: u32 = 65534;
+const THREADS: usize = 2;
+
+#[derive(ClapArgs)]
+pub struct Args {
+    /// Socket to create, in a directory that other users cannot enter
+    socket: PathBuf,
+}
+
+pub fn run(args: &Args) -> ExitCode {
+    let Err(error) = serve(args) else { return ExitCode::SUCCESS };
+    report(&format!("{error:#}").replace('\n', " "));
+    ExitCode::FAILURE
+}
+
+/// The daemon may have died, and the next one adopts this process.
+fn report(line: &str) {
+    let _ = writeln!(io::stdout(), "{line}");
+}
+
+fn serve(args: &Args) -> Result<()> {
+    let _ = fs::write("/proc/self/comm", NAME);
+    // Fails harmlessly if the process is already a session leader.
+    let _ = rustix::process::setsid();
+    // A core file would hold the key.
+    rustix::process::setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    let config: DiskServerConfig =
+        serde_json::from_reader(io::stdin()).context("cannot read the configuration")?;
+    let listener = UnixListener::bind(&args.socket).context("cannot create the NBD socket")?;
+    listener.set_nonblocking(true)?;
+    // The guest's user gets a link to the socket.
+    fs::set_permissions(&args.socket, Permissions::from_mode(0o666))?;
+    if matches!(config.location, Location::S3(_)) {
+        drop_root();
+    }
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build()?;
+    let result = runtime.block_on(async {
+        let listener = tokio::net::UnixListener::from_std(listener)?;
+        let disk = config.open().await?;
+        report("ready");
+        serve_until_idle(listener, disk, IDLE_TIMEOUT).await;
+        Ok(())
+    });
+    // A read may hang on a dead mount.
+    runtime.shutdown_background();
+    result
+}
+
+/// Does nothing without the privilege. The process must have only one thread.
+fn drop_root() {
+    let _ = set_thread_groups(&[])
+        .and_then(|()| set_thread_gid(Gid::from_raw(NOBODY)))
+        .and_then(|()| set_thread_uid(Uid::from_raw(NOBODY)));
+}
