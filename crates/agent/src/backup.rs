@@ -3,6 +3,7 @@
 //! Keys and credentials are decrypted for one piece of work and dropped with it.
 
 mod bitmaps;
+mod boot_test;
 mod create;
 mod delete;
 mod disks;
@@ -10,7 +11,9 @@ mod job;
 mod metadata;
 mod repository;
 pub(crate) mod restore;
+mod screenshot;
 pub(crate) mod served;
+mod sync;
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -63,6 +66,7 @@ async fn reconcile(node: &Node, key: &Key) -> Result<()> {
     }
     match KindId::of_key(key.as_str()) {
         Some(KindId::Repository) => repository::initialize(node, &state, key).await,
+        Some(KindId::BootTest) => Box::pin(boot_test::run(node, &state, key)).await,
         Some(KindId::BackupJob) => Box::pin(job::run(node, &state, key)).await,
         _ => match object::by_key::<Backup>(&state, key.as_str())? {
             Some(backup) if backup.meta.deleting.is_some() => delete::run(node, key, &backup).await,

@@ -5,7 +5,7 @@ use novacron_control::Resource;
 use novacron_control::backup::key as admission;
 use novacron_model::backup::key::{BackupKeySpec, DEFAULT, ExportedBackupKey};
 use novacron_model::request::{Draft, DraftMeta};
-use novacron_model::{Backup, BackupKey, Error, Secret};
+use novacron_model::{Backup, BackupKey, BackupPolicy, Error, Secret};
 use novacron_store::object;
 use serde_json::Value;
 
@@ -62,7 +62,28 @@ pub async fn ensure_default(
     backup: &Value,
 ) -> ApiResult<()> {
     let draft: Draft<Backup> = body::strict(backup.clone())?;
-    if draft.spec.key.as_str() != DEFAULT {
+    generate_default(api, caller, project, draft.spec.key.as_str()).await
+}
+
+/// Like [`ensure_default`], for the draft of a policy.
+pub async fn ensure_default_for_policy(
+    api: &Api,
+    caller: &Caller,
+    project: Option<&str>,
+    policy: &Value,
+) -> ApiResult<()> {
+    let mut draft: Draft<BackupPolicy> = body::strict(policy.clone())?;
+    novacron_control::backup::policy::check_spec(&mut draft.spec)?;
+    generate_default(api, caller, project, draft.spec.key.as_str()).await
+}
+
+async fn generate_default(
+    api: &Api,
+    caller: &Caller,
+    project: Option<&str>,
+    name: &str,
+) -> ApiResult<()> {
+    if name != DEFAULT {
         return Ok(());
     }
     let audited = AuditedAction::on::<BackupKey>("create", DEFAULT);

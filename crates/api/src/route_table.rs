@@ -50,6 +50,10 @@ impl Row {
             KindId::Token => tokens::create(api, caller, body, claim).await,
             KindId::JoinToken => join_tokens::create_token(api, caller, body, claim).await,
             KindId::BackupKey => backup_keys::create(api, caller, project, body, claim).await,
+            KindId::BackupPolicy => {
+                backup_keys::ensure_default_for_policy(api, caller, project, &body).await?;
+                self.ops.create(api, caller, project, body, claim).await
+            }
             KindId::Backup => {
                 backup_keys::ensure_default(api, caller, project, &body).await?;
                 self.ops.create(api, caller, project, body, claim).await

@@ -1,16 +1,18 @@
 //! `POST …/{name}/{verb}`: dispatches a verb and its body to its admission function in `control`.
 
-use novacron_control::backup::restore;
+use novacron_control::backup::{dr_plan, policy, restore};
 use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::vm;
 use novacron_control::identity::user;
 use novacron_control::{Admitted, Request, rename, task};
+use novacron_model::backup::dr_plan::{DrMode, DrRequest};
 use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest};
 use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{DrainRequest, RenameRequest, StopRequest};
 use novacron_model::tenancy::project;
 use novacron_model::{
-    Backup, BackupKey, Error, Kind, KindId, Member, Name, Node, Object, Task, User, Vm,
+    Backup, BackupKey, BackupPolicy, DrPlan, Error, Kind, KindId, Member, Name, Node, Object, Task,
+    User, Vm,
 };
 use novacron_store::object;
 use serde::Serialize;
@@ -90,6 +92,8 @@ enum VerbCommand {
     AttachBackup(BackupAttachRequest),
     /// Its response holds a secret.
     ExportBackupKey,
+    RunBackupPolicy,
+    RunDrPlan(DrMode, DrRequest),
     UnlockUser,
     CancelTask,
 }
@@ -135,6 +139,11 @@ impl VerbCommand {
             (Backup::KIND, "restore") => Ok(Self::RestoreBackup(body::strict(body)?)),
             (Backup::KIND, "attach") => Ok(Self::AttachBackup(body::strict(body)?)),
             (BackupKey::KIND, "export") => Ok(Self::ExportBackupKey),
+            (BackupPolicy::KIND, "run") => Ok(Self::RunBackupPolicy),
+            (DrPlan::KIND, "test") => Ok(Self::RunDrPlan(DrMode::Test, body::strict(body)?)),
+            (DrPlan::KIND, "failover") => {
+                Ok(Self::RunDrPlan(DrMode::Failover, body::strict(body)?))
+            }
             (Task::KIND, "cancel") => Ok(Self::CancelTask),
             _ => Err(Error::internal(format!("verb {verb} of {kind} has no handler")).into()),
         }
@@ -171,6 +180,14 @@ impl VerbCommand {
             Self::AttachBackup(body) => {
                 let backup = object::expect::<Backup>(request.state, scope, name)?;
                 Ok(restore::attach(request, &backup, body)?)
+            }
+            Self::RunBackupPolicy => {
+                let found = object::expect::<BackupPolicy>(request.state, scope, name)?;
+                Ok(policy::run_now(request, &found)?)
+            }
+            Self::RunDrPlan(mode, body) => {
+                let plan = object::expect::<DrPlan>(request.state, scope, name)?;
+                Ok(dr_plan::start(request, &plan, *mode, *body)?)
             }
             Self::RestoreBackup(body) => {
                 let backup = object::expect::<Backup>(request.state, scope, name)?;

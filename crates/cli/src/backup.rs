@@ -1,8 +1,11 @@
 //! `novacron backup …`: backups of VMs.
 
 mod attach;
+mod boot_test;
+pub mod dr;
 mod job;
 mod key;
+mod policy;
 pub mod repository;
 mod restore;
 
@@ -36,6 +39,7 @@ const NOUN: ResourceKind<Backup> = ResourceKind::new(&[
     Column::number("Stored", |backup| size(data(backup).map(|data| data.stored))),
     Column::detail("Duration", |backup| text(&data(backup).map(|data| duration(data.duration_ms)))),
     Column::detail("Verified", |backup| seconds(backup.status.verification.map(|it| it.time))),
+    Column::detail("Boot test", |it| text(&it.status.boot_test.as_ref().map(|test| test.state))),
     Column::detail("Key", |backup| text(&backup.spec.key)),
     Column::AGE,
     Column::LABELS,
@@ -73,6 +77,14 @@ pub enum BackupCommand {
     Prune(job::PruneArgs),
     /// Add the backups in a repository that the project does not list yet
     Scan(job::JobArgs),
+    /// Copy backups to a second repository, without the data that it already has
+    Sync(job::SyncArgs),
+    /// Manage policies that back up, verify and expire on a schedule
+    #[command(subcommand)]
+    Policy(Box<policy::PolicyCommand>),
+    /// Check that backups boot
+    #[command(subcommand)]
+    BootTest(boot_test::BootTestCommand),
     /// Export and import the project's encryption keys
     #[command(subcommand)]
     Key(key::KeyCommand),
@@ -121,6 +133,9 @@ pub async fn run(session: &Session, command: BackupCommand) -> Result<()> {
         BackupCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
         BackupCommand::Prune(args) => job::prune(session, args).await,
         BackupCommand::Scan(args) => job::scan(session, args).await,
+        BackupCommand::Sync(args) => job::sync(session, args).await,
+        BackupCommand::Policy(command) => Box::pin(policy::run(session, *command)).await,
+        BackupCommand::BootTest(command) => Box::pin(boot_test::run(session, command)).await,
         BackupCommand::Key(command) => key::run(session, command).await,
     }
 }

@@ -115,6 +115,9 @@ pub enum Command {
     /// Manage backup repositories: directories and S3 buckets
     #[command(subcommand)]
     Repository(backup::repository::RepositoryCommand),
+    /// Test and run disaster recovery plans
+    #[command(subcommand)]
+    Dr(backup::dr::DrCommand),
     /// Manage storage pools for volumes and images
     #[command(subcommand)]
     Pool(StandardCommand<novacron_model::Pool>),
@@ -242,6 +245,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Snapshot(command) => storage::snapshot::run(&session, command).await,
         Command::Backup(command) => backup::run(&session, command).await,
         Command::Repository(command) => backup::repository::run(&session, command).await,
+        Command::Dr(command) => backup::dr::run(&session, command).await,
         Command::Pool(command) => command.run(&session).await,
         Command::Node(command) => cluster::node::run(&session.for_cluster_scope(), command).await,
         Command::WhatIf(what) => compute::what_if::run(&session, what).await,

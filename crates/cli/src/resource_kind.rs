@@ -37,7 +37,8 @@ impl<K: Kind> ResourceKind<K> {
     /// `VMs`
     pub fn many(&self) -> String {
         let one = display_kind(self.kind);
-        one.strip_suffix("ry").map_or_else(|| format!("{one}s"), |stem| format!("{stem}ries"))
+        let stem = one.strip_suffix('y').filter(|stem| !stem.ends_with('e'));
+        stem.map_or_else(|| format!("{one}s"), |stem| format!("{stem}ies"))
     }
 }
 

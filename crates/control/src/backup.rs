@@ -7,12 +7,17 @@
 //!
 //! A node can decrypt a backup's key only while `#location` names it; see [`secrets`].
 
+pub(crate) mod boot_test;
+mod controller;
+pub mod dr_plan;
 pub mod job;
 pub mod key;
+pub mod policy;
 pub(crate) mod repository;
 pub mod restore;
 mod scan;
 pub mod secrets;
+pub mod series;
 
 use novacron_model::backup::{BackupSource, BackupSpec, BackupStatus};
 use novacron_model::request::Draft;

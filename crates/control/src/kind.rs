@@ -2,6 +2,7 @@
 //! [`KindId`]. See `docs/adding-a-resource.md`.
 
 mod backup;
+mod backup_automation;
 mod cluster;
 mod compute;
 mod identity;
@@ -51,6 +52,9 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::Backup => V::visit::<model::Backup>(),
         KindId::BackupKey => V::visit::<model::BackupKey>(),
         KindId::BackupJob => V::visit::<model::BackupJob>(),
+        KindId::BackupPolicy => V::visit::<model::BackupPolicy>(),
+        KindId::BootTest => V::visit::<model::BootTest>(),
+        KindId::DrPlan => V::visit::<model::DrPlan>(),
     }
 }
 

@@ -1,9 +1,14 @@
 //! Backups of VMs, and the repositories, keys and jobs that go with them.
 
+pub mod boot_test;
+pub mod dr_plan;
 pub mod job;
 pub mod key;
+pub mod policy;
 pub mod repository;
 pub mod restore;
+pub mod retention;
+pub mod schedule;
 
 use std::collections::BTreeMap;
 
@@ -130,6 +135,9 @@ pub struct BackupStatus {
     /// The latest verification. Writer: the backup job controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<BackupVerification>,
+    /// The latest boot test that passed or failed. Writer: the boot test controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_test: Option<boot_test::BootTestResult>,
 }
 
 impl BackupStatus {

@@ -40,6 +40,9 @@ pub enum KindId {
     Backup,
     BackupKey,
     BackupJob,
+    BackupPolicy,
+    BootTest,
+    DrPlan,
 }
 
 impl KindId {
@@ -71,6 +74,9 @@ impl KindId {
         Self::Backup,
         Self::BackupKey,
         Self::BackupJob,
+        Self::BackupPolicy,
+        Self::BootTest,
+        Self::DrPlan,
     ];
 
     pub const fn info(self) -> &'static KindInfo {
@@ -101,6 +107,9 @@ impl KindId {
             Self::Backup => &const { KindInfo::of::<crate::Backup>() },
             Self::BackupKey => &const { KindInfo::of::<crate::BackupKey>() },
             Self::BackupJob => &const { KindInfo::of::<crate::BackupJob>() },
+            Self::BackupPolicy => &const { KindInfo::of::<crate::BackupPolicy>() },
+            Self::BootTest => &const { KindInfo::of::<crate::BootTest>() },
+            Self::DrPlan => &const { KindInfo::of::<crate::DrPlan>() },
         }
     }
 

@@ -28,8 +28,11 @@ pub mod units;
 pub mod yaml;
 
 pub use backup::Backup;
+pub use backup::boot_test::BootTest;
+pub use backup::dr_plan::DrPlan;
 pub use backup::job::BackupJob;
 pub use backup::key::BackupKey;
+pub use backup::policy::BackupPolicy;
 pub use backup::repository::Repository;
 pub use cluster::ClusterView;
 pub use cluster::join_string::JoinString;

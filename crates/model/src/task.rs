@@ -98,6 +98,14 @@ pub enum Action {
     Prune,
     /// Finds the backups in a repository.
     Scan,
+    /// Copies backups to another repository.
+    Sync,
+    /// Runs a backup policy or a boot test.
+    Run,
+    /// Tests a DR plan.
+    Test,
+    /// Recovers the VMs of a DR plan.
+    Failover,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -225,6 +233,8 @@ pub mod step {
     pub const VERIFY: &str = "verifying";
     pub const PRUNE: &str = "pruning";
     pub const SCAN: &str = "scanning";
+    pub const SYNC: &str = "copying backups";
+    pub const BOOT_TEST: &str = "waiting for the guest";
 }
 
 impl TaskSpec {

@@ -1,5 +1,6 @@
 //! The list of node services. To add one, write a module in `services/` and list it here.
 
+mod backup_metrics;
 mod check_in;
 mod history;
 mod leader;
@@ -43,6 +44,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::AgentsStarted, history::mirror_service),
     (Stage::AgentsStarted, history::backfill_service),
     (Stage::AgentsStarted, state_backup::service),
+    (Stage::AgentsStarted, backup_metrics::register),
 ];
 
 /// Starts the services of one stage and registers their routes.

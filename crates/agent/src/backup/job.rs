@@ -36,7 +36,8 @@ pub(super) async fn run(node: &Node, state: &Snapshot, key: &Key) -> Result<()> 
     let mut run = JobRun { node, key, job: &job, result: BackupJobResult::default() };
     let is_wanted = |state: &Snapshot| current::<BackupJob>(node, state, key, uid).is_some();
     if let Some(outcome) = run_while(node, is_wanted, Box::pin(run.perform())).await {
-        let result = BackupJobResult { finished: node.now(), error: outcome.err(), ..run.result };
+        let error = outcome.err().or(run.result.error.take());
+        let result = BackupJobResult { finished: node.now(), error, ..run.result };
         let state = node.store.snapshot();
         let mut txn = report::section(&state, key, "result", &result)?;
         report::add_log(&mut txn, node, &state, key, uid)?;
@@ -48,9 +49,13 @@ pub(super) async fn run(node: &Node, state: &Snapshot, key: &Key) -> Result<()> 
 
 impl JobRun<'_> {
     async fn perform(&mut self) -> Result<()> {
+        if let Some(from) = &self.job.spec.from {
+            Box::pin(super::sync::run(self.node, self.key, self.job, from, &mut self.result))
+                .await?;
+        }
         let namespaces = self.open_namespaces().await?;
         match self.job.spec.operation {
-            BackupOperation::Scan => return self.scan(&namespaces).await,
+            BackupOperation::Scan | BackupOperation::Sync => return self.scan(&namespaces).await,
             BackupOperation::Verify => {
                 for (_, namespace) in &namespaces {
                     self.verify(namespace).await?;
@@ -130,6 +135,8 @@ impl JobRun<'_> {
         }
         self.result.freed.0 += report.deleted_bytes;
         self.result.pending.0 += report.pending_bytes;
+        let usage = namespace.usage().await.map_err(engine_error)?;
+        self.result.usage.0 += usage.saturating_sub(report.pending_bytes);
         Ok(())
     }
 

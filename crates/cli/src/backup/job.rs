@@ -45,6 +45,27 @@ pub struct PruneArgs {
     job: JobArgs,
 }
 
+#[derive(Debug, Clone, Args)]
+pub struct SyncArgs {
+    /// Repository to copy from
+    #[arg(long, value_name = "REPOSITORY")]
+    from: String,
+    /// Repository to copy to
+    #[arg(long, value_name = "REPOSITORY")]
+    to: String,
+    /// Transfer limit per second, such as 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
+    bandwidth: Option<Bytes>,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+pub async fn sync(session: &Session, args: SyncArgs) -> Result<()> {
+    let mut spec = json!({"from": args.from});
+    put(&mut spec, "bandwidth", args.bandwidth.map(|limit| limit.0));
+    run(session, "sync", spec, JobArgs { repository: Some(args.to), wait: args.wait }).await
+}
+
 pub async fn verify(session: &Session, mut args: VerifyArgs) -> Result<()> {
     if let Some(backup) = &args.backup {
         let backup = session.get(&super::NOUN, backup).await?;
@@ -79,7 +100,7 @@ async fn run(session: &Session, operation: &str, mut spec: Value, args: JobArgs)
 }
 
 fn summary(job: &Object<BackupJob>) -> String {
-    let BackupJobResult { backups, verified, freed, pending, .. } =
+    let BackupJobResult { backups, verified, freed, pending, copied, stored, .. } =
         job.status.result.clone().unwrap_or_default();
     match job.spec.operation {
         BackupOperation::Verify => {
@@ -89,6 +110,7 @@ fn summary(job: &Object<BackupJob>) -> String {
         BackupOperation::Prune => {
             format!("freed {}; a prune after the grace period frees {}", size(freed), size(pending))
         }
+        BackupOperation::Sync => format!("backups copied: {copied}, stored: {}", size(stored)),
         BackupOperation::Scan => {
             let added = job.status.scan.as_ref().map_or(0, |scan| scan.added);
             format!("backups found: {backups}, new to the project: {added}")

@@ -52,7 +52,7 @@ pub struct RestoreArgs {
     wait: WaitArgs,
 }
 
-fn mapping(text: &str) -> Result<(String, String), String> {
+pub(super) fn mapping(text: &str) -> Result<(String, String), String> {
     let (from, to) = text.split_once('=').ok_or("write OLD=NEW, with two network names")?;
     Ok((from.to_owned(), to.to_owned()))
 }

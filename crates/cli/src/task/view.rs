@@ -67,7 +67,7 @@ impl TaskView {
         let verb = match self.spec.action.as_str() {
             "snapshot" => "take",
             "backup" => "create",
-            "verify" | "prune" | "scan" => "run",
+            "verify" | "prune" | "scan" | "sync" => "run",
             other => other,
         };
         format!("{verb} {}", format_target(&self.spec.target))

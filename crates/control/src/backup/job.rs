@@ -4,6 +4,7 @@ use novacron_model::backup::BackupVerification;
 use novacron_model::backup::job::{
     BackupJobResult, BackupJobSpec, BackupJobStatus, BackupOperation,
 };
+use novacron_model::meta::check_labels;
 use novacron_model::request::Draft;
 use novacron_model::task::{Action, TaskState};
 use novacron_model::{
@@ -32,6 +33,9 @@ impl Resource for BackupJob {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         check_options(&spec)?;
         repository::resolve(state, &mut txn, &spec.repository, "spec.repository")?;
+        if let Some(from) = &spec.from {
+            repository::resolve(state, &mut txn, from, "spec.from")?;
+        }
         resolve_keys(state, &mut txn, &project, &mut spec)?;
         let node = repository::maintenance_node(state, &spec.repository)
             .ok_or_else(|| Error::unavailable("no node is ready to run the job"))?;
@@ -39,6 +43,7 @@ impl Resource for BackupJob {
             BackupOperation::Verify => Action::Verify,
             BackupOperation::Prune => Action::Prune,
             BackupOperation::Scan => Action::Scan,
+            BackupOperation::Sync => Action::Sync,
         };
         let job = Object::<Self> { meta, spec, status: BackupJobStatus::default() };
         request.put_new(&mut txn, &job, Vec::new())?;
@@ -56,9 +61,16 @@ impl Resource for BackupJob {
 }
 
 fn check_options(spec: &BackupJobSpec) -> Result<()> {
+    let is_sync = spec.operation == BackupOperation::Sync;
+    if is_sync && spec.from.as_ref().is_none_or(|from| *from == spec.repository) {
+        return Err(Error::invalid("spec.from", "a sync needs another repository to copy from"));
+    }
+    check_labels(&spec.selector).map_err(|error| error.at("spec.selector"))?;
     let options = [
         ("backup", spec.backup.is_some(), BackupOperation::Verify),
-        ("bandwidth", spec.bandwidth.is_some(), BackupOperation::Verify),
+        ("bandwidth", spec.bandwidth.is_some() && !is_sync, BackupOperation::Verify),
+        ("from", spec.from.is_some(), BackupOperation::Sync),
+        ("selector", !spec.selector.is_empty(), BackupOperation::Sync),
         ("grace", spec.grace.is_some(), BackupOperation::Prune),
     ];
     for (field, is_given, operation) in options {

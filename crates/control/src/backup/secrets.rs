@@ -36,10 +36,18 @@ fn requirements(state: &Snapshot, object_key: &str) -> Option<(Name, Vec<Name>)>
     }
 }
 
+/// The repository that a job copies from.
+fn sync_source(state: &Snapshot, object_key: &str) -> Option<Name> {
+    KindId::of_key(object_key).filter(|kind| *kind == KindId::BackupJob)?;
+    object::get_spec::<BackupJob>(state, object_key).ok()??.spec.from
+}
+
 /// Makes the object's repository and its keys, still encrypted, visible to its worker.
 pub(crate) fn add_references(state: &Snapshot, object_key: &str, references: &mut References) {
     let Some((repository, keys)) = requirements(state, object_key) else { return };
-    references.add::<Repository>(repository.as_str());
+    for name in [repository].into_iter().chain(sync_source(state, object_key)) {
+        references.add::<Repository>(name.as_str());
+    }
     for name in keys {
         references.add::<BackupKey>(name.as_str());
     }
@@ -54,7 +62,9 @@ pub fn needed_by(state: &Snapshot, object_key: &str, node: &str) -> Vec<Secret> 
     };
     let project = object_key.split('/').nth(1).and_then(|uid| Uuid::parse_str(uid).ok());
     let key = |name: &Name| object::get::<BackupKey>(state, project, name.as_str()).ok()??.spec.key;
-    let repository = object::get::<Repository>(state, None, repository.as_str()).ok().flatten();
-    let credentials = repository.and_then(|repository| repository.spec.s3?.secret_access_key);
+    let repositories = [repository].into_iter().chain(sync_source(state, object_key));
+    let credentials = repositories.filter_map(|name| {
+        object::get::<Repository>(state, None, name.as_str()).ok()??.spec.s3?.secret_access_key
+    });
     keys.iter().filter_map(key).chain(credentials).collect()
 }

@@ -3,7 +3,8 @@
 use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::task::Action;
 use novacron_model::{
-    Backup, BackupJob, Error, Image, Kind, Node, Object, Result, Snapshot, Task, Vm, Volume, key,
+    Backup, BackupJob, BootTest, Error, Image, Kind, Node, Object, Result, Snapshot, Task, Vm,
+    Volume, key,
 };
 use novacron_store::{Key, Precondition, Txn, object};
 
@@ -41,8 +42,9 @@ pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted
 fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
     let action = task.spec.action;
     match (action, task.spec.target.kind.as_str()) {
-        // Running migrations finish; no new ones start.
-        (Action::Balance, _) => Ok(()),
+        (Action::Run, BootTest::KIND) => delete_target::<BootTest>(request, txn, task),
+        // Running migrations, backups and restores finish; no new ones start.
+        (Action::Balance | Action::Run | Action::Test | Action::Failover, _) => Ok(()),
         (Action::Create, Volume::KIND) => {
             if let Some(volume) = target::<Volume>(request, task)? {
                 volume::require_unattached(request, txn, &volume)?;

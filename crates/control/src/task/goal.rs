@@ -132,6 +132,10 @@ pub(super) fn noun(action: Action) -> &'static str {
         Action::Verify => "verification",
         Action::Prune => "prune",
         Action::Scan => "scan",
+        Action::Sync => "replication",
+        Action::Run => "run",
+        Action::Test => "test",
+        Action::Failover => "failover",
     }
 }
 

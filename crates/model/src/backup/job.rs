@@ -69,9 +69,31 @@ pub struct BackupJobSpec {
     /// For `prune`: how long unused data is kept after a prune has marked it. Defaults to an hour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<Seconds>,
-    /// For `verify`: download limit in bytes per second.
+    /// For `verify` and `sync`: transfer limit in bytes per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bytes>,
+    /// For `sync`: the repository to copy from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<Name>,
+    /// For `sync`: copy only the backups that were created with all these labels.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub selector: BTreeMap<String, String>,
+}
+
+impl BackupJobSpec {
+    /// A job for all keys, without options.
+    pub fn new(operation: BackupOperation, repository: Name) -> Self {
+        Self {
+            operation,
+            repository,
+            backup: None,
+            keys: Vec::new(),
+            grace: None,
+            bandwidth: None,
+            from: None,
+            selector: BTreeMap::new(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -83,6 +105,8 @@ pub enum BackupOperation {
     Prune,
     /// Adds the repository's backups that the project does not list yet.
     Scan,
+    /// Copies the backups that the repository lacks from another one, then scans it.
+    Sync,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -134,6 +158,15 @@ pub struct BackupJobResult {
     /// Marked by `prune`; a prune after the grace period deletes it.
     #[serde(default)]
     pub pending: Bytes,
+    /// The space in use after `prune`, without `pending`.
+    #[serde(default)]
+    pub usage: Bytes,
+    /// The number of backups that `sync` copied.
+    #[serde(default)]
+    pub copied: u64,
+    /// Added to the repository by `sync`.
+    #[serde(default)]
+    pub stored: Bytes,
 }
 
 impl BackupJobResult {

@@ -37,6 +37,9 @@ pub struct BackupRestoreRequest {
     /// Give the new VM no network connection.
     #[serde(default)]
     pub disconnected: bool,
+    /// Set only by controllers.
+    #[serde(skip)]
+    pub purpose: Option<super::dr_plan::RestorePurpose>,
     /// Let the new VM run from the repository while its disks are filled in. They become qcow2.
     #[serde(default)]
     pub instant: bool,

@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::create::attach_all;
 use super::{check, disks, ha, hardware, ports, schedule};
 use crate::admission::{ProjectRef, Request};
+use crate::backup::boot_test;
 use crate::backup::restore::RestoreSource;
 use crate::{reference, task};
 
@@ -26,10 +27,11 @@ pub(crate) fn create_from_backup(
 ) -> Result<Uuid> {
     let (state, project, backup) = (request.state, request.project_ref()?, source.backup);
     let backup_key = key::object::<Backup>(Some(project.uid), backup.name());
-    let VmDefinition { mut spec, labels } = object::section(state, &backup_key, DEFINITION)?
+    let VmDefinition { mut spec, mut labels } = object::section(state, &backup_key, DEFINITION)?
         .ok_or_else(|| {
             Error::internal(format!("backup \"{}\" has no definition", backup.name()))
         })?;
+    boot_test::adapt_definition(source.body.purpose, backup.name(), &mut spec, &mut labels);
     let name = source.body.name.as_ref().unwrap_or(&backup.spec.vm);
     let draft = DraftMeta { name: name.to_string(), labels, ..DraftMeta::default() };
     let meta = request.new_meta::<Vm>(txn, draft).map_err(|error| {

@@ -1,0 +1,133 @@
+//! Reads one frame from a guest's screen over RFB (RFC 6143), and encodes it as a small PNG.
+
+use std::io::{Error, Result, Write};
+
+use flate2::write::ZlibEncoder;
+use flate2::{Compression, Crc};
+use novacron_model::backup::boot_test::SCREENSHOT_BYTES_MAX;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+const SIDE_MAX: u16 = 8192;
+const RAW: i32 = 0;
+const DESKTOP_SIZE: i32 = -223;
+/// `SetPixelFormat`: one byte per pixel, with 3 bits of red, 3 of green and 2 of blue.
+const PIXEL_FORMAT: [u8; 20] = [0, 0, 0, 0, 8, 8, 0, 1, 0, 7, 0, 7, 0, 3, 5, 2, 0, 0, 0, 0];
+
+struct Frame {
+    width: u16,
+    height: u16,
+    pixels: Vec<u8>,
+}
+
+/// Halves the resolution until the PNG is within [`SCREENSHOT_BYTES_MAX`].
+pub(super) async fn take(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Result<Vec<u8>> {
+    let mut frame = handshake(&mut stream).await?;
+    while !frame.read_update(&mut stream).await? {}
+    let encode = move || -> Result<Vec<u8>> {
+        let mut step = 1;
+        loop {
+            let png = frame.png(step)?;
+            if png.len() <= SCREENSHOT_BYTES_MAX {
+                return Ok(png);
+            }
+            step *= 2;
+        }
+    };
+    tokio::task::spawn_blocking(encode).await?
+}
+
+async fn handshake(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<Frame> {
+    read_bytes(stream, 12).await?;
+    stream.write_all(b"RFB 003.008\n").await?;
+    let security_types = stream.read_u8().await?;
+    read_bytes(stream, security_types.into()).await?;
+    stream.write_u8(1).await?;
+    if stream.read_u32().await? != 0 {
+        return Err(Error::other("the screen requires authentication"));
+    }
+    // Share the screen with other clients.
+    stream.write_u8(1).await?;
+    let frame = Frame::new(stream.read_u16().await?, stream.read_u16().await?)?;
+    read_bytes(stream, 16).await?;
+    let name_length = u16::try_from(stream.read_u32().await?).map_err(Error::other)?;
+    read_bytes(stream, name_length.into()).await?;
+    let encodings = [[2, 0, 0, 2], RAW.to_be_bytes(), DESKTOP_SIZE.to_be_bytes()].concat();
+    stream.write_all(&[&PIXEL_FORMAT[..], &encodings[..]].concat()).await?;
+    Ok(frame)
+}
+
+async fn read_bytes(stream: &mut (impl AsyncRead + Unpin), length: usize) -> Result<Vec<u8>> {
+    let mut bytes = vec![0; length];
+    stream.read_exact(&mut bytes).await?;
+    Ok(bytes)
+}
+
+impl Frame {
+    fn new(width: u16, height: u16) -> Result<Self> {
+        if !(1..=SIDE_MAX).contains(&width) || !(1..=SIDE_MAX).contains(&height) {
+            return Err(Error::other(format!("the screen has a size of {width}x{height}")));
+        }
+        Ok(Self { width, height, pixels: vec![0; usize::from(width) * usize::from(height)] })
+    }
+
+    /// Requests the whole screen. Returns `false` if the response was not a complete frame.
+    async fn read_update(
+        &mut self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> Result<bool> {
+        let request = [[3, 0], [0; 2], [0; 2], self.width.to_be_bytes(), self.height.to_be_bytes()];
+        stream.write_all(&request.concat()).await?;
+        match stream.read_u8().await? {
+            0 => {}
+            2 => return Ok(false),
+            other => return Err(Error::other(format!("unexpected RFB message {other}"))),
+        }
+        stream.read_u8().await?;
+        let mut received = 0;
+        for _ in 0..stream.read_u16().await? {
+            let (x, y) = (stream.read_u16().await?, stream.read_u16().await?);
+            let (width, height) = (stream.read_u16().await?, stream.read_u16().await?);
+            let fits =
+                x.saturating_add(width) <= self.width && y.saturating_add(height) <= self.height;
+            match stream.read_i32().await? {
+                DESKTOP_SIZE => (*self, received) = (Self::new(width, height)?, 0),
+                RAW if fits => {
+                    for line in y..y + height {
+                        let start = usize::from(line) * usize::from(self.width) + usize::from(x);
+                        let row = &mut self.pixels[start..start + usize::from(width)];
+                        received += stream.read_exact(row).await?;
+                    }
+                }
+                _ => return Err(Error::other("the screen sent an invalid rectangle")),
+            }
+        }
+        Ok(received >= self.pixels.len())
+    }
+
+    /// An indexed PNG of every `step`th pixel and line.
+    fn png(&self, step: u16) -> Result<Vec<u8>> {
+        let mut data = ZlibEncoder::new(Vec::new(), Compression::default());
+        for row in self.pixels.chunks(self.width.into()).step_by(step.into()) {
+            // Each row starts with its filter type: none.
+            let sampled = row.iter().copied().step_by(step.into());
+            data.write_all(&std::iter::once(0).chain(sampled).collect::<Vec<u8>>())?;
+        }
+        let side = |pixels: u16| u32::from(pixels.div_ceil(step)).to_be_bytes();
+        let header = [&side(self.width)[..], &side(self.height)[..], &[8, 3, 0, 0, 0][..]].concat();
+        let color = |index: u8| [(index >> 5) * 36, ((index >> 2) & 7) * 36, (index & 3) * 85];
+        let palette: Vec<u8> = (0..=u8::MAX).flat_map(color).collect();
+        let chunks =
+            [(b"IHDR", header), (b"PLTE", palette), (b"IDAT", data.finish()?), (b"IEND", vec![])];
+        let mut png = b"\x89PNG\r\n\x1a\n".to_vec();
+        for (name, body) in chunks {
+            let mut crc = Crc::new();
+            crc.update(name);
+            crc.update(&body);
+            png.extend(u32::try_from(body.len()).map_err(Error::other)?.to_be_bytes());
+            png.extend(name);
+            png.extend(body);
+            png.extend(crc.sum().to_be_bytes());
+        }
+        Ok(png)
+    }
+}

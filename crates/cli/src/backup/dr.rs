@@ -1,0 +1,192 @@
+//! `novacron dr …`: disaster recovery plans.
+
+use clap::{Args, Subcommand};
+use novacron_model::backup::dr_plan::{DrRun, DrRunVm, DrVm, DrVmState};
+use novacron_model::{DrPlan, Object, Seconds, Time};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::policy::interval;
+use crate::args::{WaitArgs, put, typed};
+use crate::client::ApiRequest;
+use crate::failure::{Failure, Result};
+use crate::resource_kind::ResourceKind;
+use crate::session::{Session, now};
+use crate::table::{Column, duration, lines, seconds, text};
+use crate::verbs::{Help, Resource, StandardCommand};
+use crate::{prompt, task};
+
+impl Resource for DrPlan {
+    const HELP: Help = Help {
+        placeholder: "PLAN",
+        create: "Create a plan that recovers VMs from another cluster's backups",
+        list: "List DR plans with their current RPO and last measured RTO",
+        set: "Change a DR plan",
+        delete: "Delete DR plans; recovered VMs stay",
+    };
+    const COLUMNS: &'static [Column<Object<Self>>] = &[
+        Column::NAME,
+        Column::new("State", |plan| text(&plan.status.state).replace('_', " ")),
+        Column::detail("Reason", |plan| text(&plan.status.reason)),
+        Column::new("Repository", |plan| text(&plan.spec.repository)),
+        Column::list_only("VMs", |plan| text(&plan.spec.vms.len())),
+        Column::detail("VMs", |plan| lines(plan.spec.vms.iter().map(|vm| describe_vm(plan, vm)))),
+        Column::detail("Networks", |plan| {
+            lines(plan.spec.networks.iter().map(|it| format!("{} → {}", it.from, it.to)))
+        }),
+        Column::detail("Pool", |plan| text(&plan.spec.pool)),
+        Column::elapsed("RPO", |plan| plan.status.readiness.as_ref()?.recovery_point),
+        Column::detail("RPO target", |plan| text(&plan.spec.rpo_target.map(interval))),
+        Column::number("RTO", |plan| text(&plan.status.rto.map(|rto| duration(rto.duration_ms)))),
+        Column::new("RTO measured", |plan| seconds(plan.status.rto.map(|rto| rto.measured))),
+        Column::detail("Scanned", |plan| {
+            seconds(plan.status.readiness.as_ref().and_then(|readiness| readiness.scanned))
+        }),
+        Column::detail("Running", |plan| lines(plan.status.run.iter().map(describe_run))),
+        Column::detail("Last test", |plan| lines(plan.status.last_test.iter().map(describe_run))),
+        Column::detail("Last failover", |it| {
+            lines(it.status.last_failover.iter().map(describe_run))
+        }),
+        Column::AGE,
+        Column::LABELS,
+        Column::OWNER,
+        Column::UID,
+    ];
+    type Create = PlanFlags;
+    type Set = PlanFlags;
+
+    fn create_spec(flags: &PlanFlags) -> Result<Value> {
+        if flags.repository.is_none() || flags.vms.is_empty() {
+            return Err(Failure::usage("a DR plan needs --repository and at least one --vm"));
+        }
+        Self::set_spec(flags)
+    }
+
+    fn set_spec(flags: &PlanFlags) -> Result<Value> {
+        let steps = flags.vms.iter().zip(1_u32..);
+        let vms: Vec<Value> = steps
+            .flat_map(|(names, order)| {
+                names.split(',').map(move |name| json!({"name": name.trim(), "order": order}))
+            })
+            .collect();
+        let networks: Vec<Value> =
+            flags.networks.iter().map(|(from, to)| json!({"from": from, "to": to})).collect();
+        let mut spec = json!({});
+        put(&mut spec, "vms", Some(vms).filter(|vms| !vms.is_empty()));
+        put(&mut spec, "networks", Some(networks).filter(|networks| !networks.is_empty()));
+        put(&mut spec, "repository", flags.repository.clone());
+        put(&mut spec, "pool", flags.pool.clone());
+        put(&mut spec, "boot_timeout", flags.boot_timeout.map(|time| time.0));
+        put(&mut spec, "rpo_target", flags.rpo_target.map(|time| time.0));
+        put(&mut spec, "scan_interval", flags.scan_interval.map(|time| time.0));
+        Ok(spec)
+    }
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct PlanFlags {
+    /// Repository that receives the other cluster's backups
+    #[arg(long)]
+    repository: Option<String>,
+    /// VMs that start together; repeat for each step of the start order
+    #[arg(long = "vm", value_name = "NAME[,NAME]")]
+    vms: Vec<String>,
+    /// Connect the NICs of one network to another; may be repeated
+    #[arg(long = "network", value_name = "OLD=NEW", value_parser = super::restore::mapping)]
+    networks: Vec<(String, String)>,
+    /// Pool for the volumes [default: the original pools]
+    #[arg(long)]
+    pool: Option<String>,
+    /// Time that each guest may take to boot [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    boot_timeout: Option<Seconds>,
+    /// Warn when a VM's newest backup is older than this
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    rpo_target: Option<Seconds>,
+    /// Time between scans of the repository [default: 15m]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    scan_interval: Option<Seconds>,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum DrCommand {
+    #[command(flatten)]
+    Standard(StandardCommand<DrPlan>),
+    /// Boot copies of a plan's VMs without NICs, measure the RTO, and delete them
+    Test(RunArgs),
+    /// Restore a plan's VMs and start them on their networks
+    Failover {
+        #[command(flatten)]
+        args: RunArgs,
+        /// Skip the confirmation prompt
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct RunArgs {
+    /// Name of the DR plan
+    plan: String,
+    /// Use the newest backups from before this time, such as 2d or 2026-01-31T12:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    before: Option<Time>,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+fn past_time(text: &str) -> Result<Time, String> {
+    Time::parse_past(text, now()).map_err(|error| error.with_hint())
+}
+
+pub async fn run(session: &Session, command: DrCommand) -> Result<()> {
+    let noun = ResourceKind::new(DrPlan::COLUMNS);
+    let (verb, args) = match command {
+        DrCommand::Standard(command) => return command.run(session).await,
+        DrCommand::Test(args) => ("test", args),
+        DrCommand::Failover { args, yes } => {
+            let count = session.get(&noun, &args.plan).await?.spec.vms.len();
+            let question = format!(
+                "The original VMs must be off, or both will run. Start {count} here from backups?"
+            );
+            prompt::confirm_on_terminal(&question, yes)?;
+            ("failover", args)
+        }
+    };
+    let mut body = json!({});
+    put(&mut body, "before", args.before.map(|time| time.to_string()));
+    let path = format!("{}/{verb}", noun.path(&session.project, &args.plan));
+    let response = session.client.call(ApiRequest::post(path, &body)).await?;
+    let Some(id) = response.task.as_ref().filter(|_| !args.wait.no_wait) else {
+        return task::wait_and_report(session, response, &args.wait, "", None).await;
+    };
+    task::done(session, id, args.wait.timeout).await?;
+    session.print(&session.read(&noun, &args.plan).await?, |plan: &Object<DrPlan>| {
+        let run = if verb == "test" { &plan.status.last_test } else { &plan.status.last_failover };
+        let title = format!("{verb} of {} succeeded", noun.display_name(plan.name()));
+        lines(std::iter::once(title).chain(run.iter().map(describe_run)))
+    })
+}
+
+fn describe_vm(plan: &Object<DrPlan>, vm: &DrVm) -> String {
+    let mut points = plan.status.readiness.iter().flat_map(|readiness| &readiness.vms);
+    let taken = points.find(|point| point.vm == vm.name).and_then(|point| point.taken);
+    let backup = taken.map(|taken| format!("backup of {}", seconds(taken)));
+    format!("{}. {}: {}", vm.order, vm.name, backup.as_deref().unwrap_or("no backup"))
+}
+
+fn describe_run(run: &DrRun) -> String {
+    let took = run.finished.map(|end| format!(", took {}", duration(end.since(run.started))));
+    let title = format!("started {}{}", seconds(run.started), took.unwrap_or_default());
+    lines(std::iter::once(title).chain(run.vms.iter().map(describe_entry)))
+}
+
+fn describe_entry(vm: &DrRunVm) -> String {
+    let state = match (vm.state, vm.up_after_ms, &vm.error) {
+        (_, _, Some(error)) => format!("failed: {error}"),
+        (_, Some(time), _) => format!("up after {}, data of {}", duration(time), seconds(vm.taken)),
+        (DrVmState::Kept, ..) => "kept from an earlier failover".to_owned(),
+        (state, ..) => text(&state),
+    };
+    format!("{}. {}: {state}", vm.order, vm.name)
+}

@@ -1,0 +1,308 @@
+//! `novacron backup policy …`
+
+use clap::{Args, Subcommand};
+use novacron_model::backup::policy::{BackupPolicySpec, CoveredVm, PolicyRun};
+use novacron_model::backup::schedule::BackupDay;
+use novacron_model::compute::vm::schedule::TimeOfDay;
+use novacron_model::{BackupPolicy, Bytes, Object, Seconds};
+use serde_json::{Value, json};
+
+use super::{choose_repository, key};
+use crate::args::{LabelArgs, WaitArgs, bandwidth, put, storage_size, typed};
+use crate::client::ApiRequest;
+use crate::failure::Result;
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::table::{Column, duration, lines, seconds, size, text};
+use crate::task;
+use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set, standard};
+
+const NOUN: ResourceKind<BackupPolicy> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("State", |policy| text(&policy.status.state)),
+    Column::detail("Reason", |policy| text(&policy.status.reason)),
+    Column::detail("Selects", |policy| selector(&policy.spec)),
+    Column::new("Repository", |policy| text(&policy.spec.repository)),
+    Column::detail("Replica", |policy| text(&policy.spec.replicate_to)),
+    Column::new("Schedule", |policy| schedule(&policy.spec)),
+    Column::new("Next run", |it| seconds(it.status.coverage.as_ref().and_then(|it| it.next))),
+    Column::detail("Keeps", |policy| retention(&policy.spec)),
+    Column::detail("Verification", |policy| verification(&policy.spec)),
+    Column::detail("Scrubbed", |policy| seconds(policy.status.maintenance.scrubbed)),
+    Column::detail("Bandwidth", |policy| size(policy.spec.bandwidth)),
+    Column::detail("Usage", |policy| size(policy.status.maintenance.usage)),
+    Column::detail("Quota", |policy| size(policy.spec.quota)),
+    Column::list_only("VMs", |policy| text(&policy.status.vms().len())),
+    Column::detail("VMs", |policy| lines(policy.status.vms().iter().map(describe_vm))),
+    Column::detail("Running", |policy| lines(policy.status.run.iter().map(describe_run))),
+    Column::detail("Last run", |policy| lines(policy.status.last_run.iter().map(describe_run))),
+    Column::AGE,
+    Column::OWNER,
+    Column::UID,
+]);
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum PolicyCommand {
+    /// Create a policy that backs up, verifies and expires on a schedule
+    Create(PolicyArgs),
+    /// List backup policies
+    List(ListArgs),
+    /// Show one policy, with its VMs and its last run
+    Show(NameArg),
+    /// Change a policy
+    Set {
+        #[command(flatten)]
+        args: PolicyArgs,
+        /// Remove a setting; may be repeated
+        #[arg(long, value_name = "SETTING")]
+        #[arg(value_parser = ["every", "days", "replicate-to", "bandwidth", "quota"])]
+        unset: Vec<String>,
+    },
+    /// Edit a policy in your text editor
+    Edit(NameArg),
+    /// Run a policy now
+    Run {
+        #[command(flatten)]
+        name: NameArg,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Delete policies; their backups stay
+    Delete(DeleteArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct NameArg {
+    /// Name of the policy
+    policy: String,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct PolicyArgs {
+    /// Name of the policy
+    policy: String,
+    /// Select the VMs with this label, or with KEY- drop it; may be repeated [default: all VMs]
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = selector_label)]
+    selector: Vec<(String, Option<String>)>,
+    /// Repository to store the backups in [default: the only one]
+    #[arg(long)]
+    repository: Option<String>,
+    /// Copy the backups to this second repository
+    #[arg(long, value_name = "REPOSITORY")]
+    replicate_to: Option<String>,
+    /// Backup key to encrypt with [default: default]
+    #[arg(long)]
+    key: Option<String>,
+    /// Local time of the daily run [default: 00:00]
+    #[arg(long, value_name = "HH:MM", value_parser = time_of_day)]
+    at: Option<TimeOfDay>,
+    /// Repeat the run at this interval, from 1m to 12h
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    every: Option<Seconds>,
+    /// Run only on these days, such as sat,sun
+    #[arg(long, value_name = "DAYS", value_delimiter = ',', value_parser = day)]
+    days: Vec<BackupDay>,
+    /// IANA time zone, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE", alias = "timezone")]
+    time_zone: Option<String>,
+    /// Keep the newest N backups of each VM
+    #[arg(long, value_name = "N")]
+    keep_last: Option<u32>,
+    /// Keep the last backup of N hours
+    #[arg(long, value_name = "N")]
+    keep_hourly: Option<u32>,
+    /// Keep the last backup of N days
+    #[arg(long, value_name = "N")]
+    keep_daily: Option<u32>,
+    /// Keep the last backup of N weeks
+    #[arg(long, value_name = "N")]
+    keep_weekly: Option<u32>,
+    /// Keep the last backup of N months
+    #[arg(long, value_name = "N")]
+    keep_monthly: Option<u32>,
+    /// Keep the last backup of N years
+    #[arg(long, value_name = "N")]
+    keep_yearly: Option<u32>,
+    /// Limit per second for all transfers together, such as 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
+    bandwidth: Option<Bytes>,
+    /// Start no backup while the key's data in the repository has this size
+    #[arg(long, value_name = "SIZE", value_parser = storage_size)]
+    quota: Option<Bytes>,
+    /// VMs to back up at once [default: 2]
+    #[arg(long, value_name = "N")]
+    parallel: Option<u32>,
+    /// Report a VM that has no backup this long after a run was due [default: 4h]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    overdue_after: Option<Seconds>,
+    /// Read all data back at intervals [default: true]
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    scrub: Option<bool>,
+    /// Time between scrubs [default: 7d]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    scrub_interval: Option<Seconds>,
+    /// Boot new backups without a network [default: true]
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    boot_test: Option<bool>,
+    /// Time between boot tests of one VM [default: test every backup]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    boot_test_interval: Option<Seconds>,
+    /// Time that a guest may take to boot [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    boot_timeout: Option<Seconds>,
+    /// Suspend scheduled runs
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    paused: Option<bool>,
+}
+
+fn selector_label(text: &str) -> Result<(String, Option<String>), String> {
+    match (text.split_once('='), text.strip_suffix('-')) {
+        (Some((key, value)), _) => Ok((key.to_owned(), Some(value.to_owned()))),
+        (None, Some(key)) => Ok((key.to_owned(), None)),
+        (None, None) => Err("write KEY=VALUE".to_owned()),
+    }
+}
+
+fn time_of_day(text: &str) -> Result<TimeOfDay, String> {
+    let parsed = format!("{text:0>5}").parse();
+    parsed.map_err(|_| "write hours and minutes, such as 02:00 or 23:30".to_owned())
+}
+
+fn day(text: &str) -> Result<BackupDay, String> {
+    let days = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
+    let text = text.trim().to_lowercase();
+    let found = days.into_iter().find(|day| text.len() >= 3 && day.starts_with(&text));
+    let day = found.and_then(|day| serde_json::from_value(json!(&day[..3])).ok());
+    day.ok_or_else(|| "write days such as mon,wed,fri".to_owned())
+}
+
+impl PolicyArgs {
+    /// The given flags, as a spec or as a merge patch of one.
+    fn spec(&self) -> Value {
+        let mut spec = json!({"selector": {}, "schedule": {}, "keep": {}});
+        for (key, value) in &self.selector {
+            spec["selector"][key] = json!(value);
+        }
+        let schedule = &mut spec["schedule"];
+        put(schedule, "at", self.at.map(|at| at.to_string()));
+        put(schedule, "every", self.every.map(|every| every.0));
+        put(schedule, "days", (!self.days.is_empty()).then(|| json!(self.days)));
+        put(schedule, "time_zone", self.time_zone.clone());
+        let keep = &mut spec["keep"];
+        put(keep, "last", self.keep_last);
+        put(keep, "hourly", self.keep_hourly);
+        put(keep, "daily", self.keep_daily);
+        put(keep, "weekly", self.keep_weekly);
+        put(keep, "monthly", self.keep_monthly);
+        put(keep, "yearly", self.keep_yearly);
+        put(&mut spec, "repository", self.repository.clone());
+        put(&mut spec, "replicate_to", self.replicate_to.clone());
+        put(&mut spec, "key", self.key.clone());
+        put(&mut spec, "bandwidth", self.bandwidth.map(|limit| limit.0));
+        put(&mut spec, "quota", self.quota.map(|quota| quota.0));
+        put(&mut spec, "parallel", self.parallel);
+        put(&mut spec, "overdue_after", self.overdue_after.map(|time| time.0));
+        put(&mut spec, "scrub", self.scrub);
+        put(&mut spec, "scrub_interval", self.scrub_interval.map(|time| time.0));
+        put(&mut spec, "boot_test", self.boot_test);
+        put(&mut spec, "boot_test_interval", self.boot_test_interval.map(|time| time.0));
+        put(&mut spec, "boot_timeout", self.boot_timeout.map(|time| time.0));
+        put(&mut spec, "paused", self.paused);
+        if let Some(fields) = spec.as_object_mut() {
+            fields.retain(|_, value| *value != json!({}));
+        }
+        spec
+    }
+}
+
+pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
+    match command {
+        PolicyCommand::Create(args) => create(session, args).await,
+        PolicyCommand::List(args) => list::list(session, &NOUN, &args).await,
+        PolicyCommand::Show(name) => session.show(&NOUN, &name.policy).await,
+        PolicyCommand::Set { args, unset } => {
+            let mut patch = args.spec();
+            for setting in unset {
+                match setting.as_str() {
+                    "every" | "days" => patch["schedule"][&setting] = Value::Null,
+                    other => patch[other.replace('-', "_")] = Value::Null,
+                }
+            }
+            set::set(session, &NOUN, &args.policy, &LabelArgs::default(), patch).await
+        }
+        PolicyCommand::Edit(name) => edit::edit(session, &NOUN, &name.policy).await,
+        PolicyCommand::Run { name, wait } => {
+            let path = NOUN.path(&session.project, &name.policy);
+            let request = ApiRequest::post(format!("{path}/run"), &json!({}));
+            let response = session.client.call(request).await?;
+            let sentence = format!("{} ran without errors", NOUN.display_name(&name.policy));
+            task::wait_and_report(session, response, &wait, &sentence, Some(path)).await
+        }
+        PolicyCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
+    }
+}
+
+async fn create(session: &Session, args: PolicyArgs) -> Result<()> {
+    let mut spec = args.spec();
+    spec["repository"] = choose_repository(session, args.repository).await?.into();
+    let (no_labels, wait) = (LabelArgs::default(), WaitArgs::default());
+    standard::create(session, &NOUN, &args.policy, &no_labels, &spec, &wait).await?;
+    if session.is_table() {
+        let created: Object<BackupPolicy> = session.get(&NOUN, &args.policy).await?;
+        key::warn_if_not_exported(session, created.spec.key.as_str()).await;
+    }
+    Ok(())
+}
+
+fn selector(spec: &BackupPolicySpec) -> String {
+    let pairs: Vec<_> = spec.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    if pairs.is_empty() { "all VMs".to_owned() } else { pairs.join(", ") }
+}
+
+fn schedule(spec: &BackupPolicySpec) -> String {
+    let schedule = &spec.schedule;
+    let days = if schedule.days.is_empty() { String::new() } else { text(&schedule.days) + " " };
+    let every = schedule.every.map(|every| format!("every {} from ", interval(every)));
+    format!("{days}{}{} {}", every.unwrap_or_default(), schedule.at, schedule.time_zone)
+}
+
+/// A duration in the largest unit that divides it.
+pub(super) fn interval(time: Seconds) -> String {
+    let mut units = [(86_400, 'd'), (3600, 'h'), (60, 'm')].into_iter();
+    let (factor, unit) = units.find(|unit| time.0.is_multiple_of(unit.0)).unwrap_or((1, 's'));
+    format!("{}{unit}", time.0 / factor)
+}
+
+fn retention(spec: &BackupPolicySpec) -> String {
+    let rules = spec.keep.rules().into_iter().filter(|(_, count, _)| *count > 0);
+    let rules: Vec<String> = rules.map(|(name, count, _)| format!("{count} {name}")).collect();
+    if rules.is_empty() { "all backups".to_owned() } else { rules.join(", ") }
+}
+
+fn verification(spec: &BackupPolicySpec) -> String {
+    let scrub = spec.scrub.then(|| format!("scrub every {}", interval(spec.scrub_interval)));
+    let boot_test = spec.boot_test.then(|| match spec.boot_test_interval {
+        Seconds(0) => "boot test of every backup".to_owned(),
+        time => format!("boot test every {}", interval(time)),
+    });
+    text(&scrub.into_iter().chain(boot_test).collect::<Vec<_>>())
+}
+
+fn describe_vm(vm: &CoveredVm) -> String {
+    let last = vm.last_backup.map(|time| format!("last backup {}", seconds(time)));
+    let overdue = if vm.overdue { ", overdue" } else { "" };
+    format!("{}: {}{overdue}", vm.name, last.as_deref().unwrap_or("no backup yet"))
+}
+
+fn describe_run(run: &PolicyRun) -> String {
+    let progress = match run.finished {
+        Some(finished) => format!("took {}", duration(finished.since(run.started))),
+        None => format!("step {}", text(&run.step).replace('_', " ")),
+    };
+    let summary = format!("started {}, {progress}", seconds(run.started));
+    let retries = run.vms.iter().filter_map(|vm| {
+        let (error, retry) = vm.error.as_ref().zip(vm.retry_at)?;
+        Some(format!("VM \"{}\" is retried at {}: {error}", vm.name, seconds(retry)))
+    });
+    lines(std::iter::once(summary).chain(run.errors.iter().cloned()).chain(retries))
+}

@@ -1,0 +1,300 @@
+//! Boot tests: admission restores the temporary VM, and the controller judges and deletes it.
+//!
+//! ```text
+//!  #guest ─▶ VM runs: #location ─▶ #probe ─▶ #result ─▶ VM and #guest removed
+//! ```
+
+use std::collections::BTreeMap;
+
+use novacron_model::backup::boot_test::{
+    BootTestGuest, BootTestResult, BootTestSource, BootTestSpec, BootTestState, BootTestStatus,
+    LABEL,
+};
+use novacron_model::backup::dr_plan::RestorePurpose;
+use novacron_model::backup::restore::BackupRestoreRequest;
+use novacron_model::compute::vm::{Ha, RestartPolicy, Run, VmSpec, VmState};
+use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::storage::volume::Location;
+use novacron_model::task::Action;
+use novacron_model::{
+    Backup, BootTest, Error, Level, Meta, Name, Object, Result, Seconds, Task, Time, Vm, key,
+};
+use novacron_store::{Snapshot, Txn, object};
+use serde::Deserialize;
+use uuid::Uuid;
+
+use super::controller::{Controller, with_task};
+use super::restore;
+use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource, require_unchanged};
+use crate::compute::vm;
+use crate::index::{self, row};
+use crate::plan::Plan;
+use crate::storage::storage_placement::{self, LOCATION};
+use crate::task::{Verdict, goal};
+use crate::{reference, task};
+
+const GUEST: &str = "guest";
+const RESULT: &str = "result";
+const TIMEOUT_MAX: Seconds = Seconds(3600);
+/// How long the restore may take before the test is given up.
+const RESTORE_TIMEOUT: Seconds = Seconds(12 * 3600);
+/// How often a running test checks its deadlines and its node.
+const POLL_INTERVAL: Seconds = Seconds(5);
+
+impl Resource for BootTest {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        if draft.spec.plan.is_some() {
+            return Err(Error::invalid("spec.plan", "only a DR plan can set spec.plan"));
+        }
+        let body = restore_request(RestorePurpose::Test);
+        let (txn, (task, _)) = start(request, draft.meta, draft.spec, body)?;
+        Ok(Admitted::task(txn, task))
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        if old.meta.deleting.is_some() {
+            return task::find_or_begin(request, old, Action::Delete);
+        }
+        let mut txn = Txn::new();
+        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+        Ok(Admitted::task(txn, task))
+    }
+}
+
+pub(super) fn check_timeout(timeout: Seconds, field: &str) -> Result<()> {
+    if (Seconds(1)..=TIMEOUT_MAX).contains(&timeout) {
+        return Ok(());
+    }
+    Err(Error::invalid(field, "the boot timeout must be between 1 second and 1 hour"))
+}
+
+pub(super) fn restore_request(purpose: RestorePurpose) -> BackupRestoreRequest {
+    BackupRestoreRequest {
+        run: Run::Running,
+        disconnected: purpose == RestorePurpose::Test,
+        purpose: Some(purpose),
+        ..BackupRestoreRequest::default()
+    }
+}
+
+/// Adapts the definition of a VM that a controller restores.
+pub(crate) fn adapt_definition(
+    purpose: Option<RestorePurpose>,
+    backup: &str,
+    spec: &mut VmSpec,
+    labels: &mut BTreeMap<String, String>,
+) {
+    // Another cluster may have neither the zone nor the node labels.
+    if let (Some(_), Some(selector)) = (purpose, &mut spec.on) {
+        selector.preferred = true;
+    }
+    if purpose == Some(RestorePurpose::Test) {
+        // With its labels, the copy would join policies and load balancers.
+        *labels = BTreeMap::from([(LABEL.to_owned(), backup.to_owned())]);
+        (spec.restart, spec.ha) = (RestartPolicy::Never, Ha::None);
+        (spec.protected, spec.snapshots) = (false, None);
+        spec.groups.clear();
+        spec.devices.clear();
+    }
+}
+
+/// A name for a temporary copy of a VM.
+pub(super) fn test_vm_name(vm: &Name, unique: Uuid) -> Result<Name> {
+    Name::new(format!("{:.24}-test-{}", vm.as_str(), &unique.simple().to_string()[26..]))
+}
+
+/// Creates a boot test and its VM, and returns the test's task.
+pub(super) fn start(
+    request: &mut Request<'_>,
+    draft: DraftMeta,
+    spec: BootTestSpec,
+    mut body: BackupRestoreRequest,
+) -> Result<(Txn, (Uuid, BootTestGuest))> {
+    let (state, scope) = (request.state, Some(request.project_ref()?.uid));
+    let mut txn = Txn::new();
+    let meta = request.new_meta::<BootTest>(&mut txn, draft)?;
+    check_timeout(spec.timeout, "spec.timeout")?;
+    let backup =
+        reference::find::<Backup>(state, &mut txn, scope, spec.backup.as_str(), "spec.backup")?;
+    let name = match body.purpose {
+        Some(RestorePurpose::Failover) => backup.spec.vm.clone(),
+        _ => test_vm_name(&backup.spec.vm, meta.uid)?,
+    };
+    body.name = Some(name.clone());
+    let (restored, task) = with_task(restore::restore(request, &backup, &body)?)?;
+    let vm_key = key::object::<Vm>(scope, name.as_str());
+    let guest = BootTestGuest { vm: name, task, uid: created_uid(&restored, &vm_key)? };
+    txn.merge(restored);
+    let vm_uid = backup.status.data.as_ref().map(|data| data.vm_uid).unwrap_or_default();
+    let source = BootTestSource { backup_uid: backup.meta.uid, vm: backup.spec.vm.clone(), vm_uid };
+    let test = Object::<BootTest> { meta, spec, status: BootTestStatus::default() };
+    request.put_new(&mut txn, &test, vec![row(index::BACKUP_OF, &vm_uid)])?;
+    let test_key = key::object::<BootTest>(scope, test.name());
+    let backup_row = row(index::WAITS_ON, &key::object::<Backup>(scope, backup.name()));
+    object::put_section(&mut txn, state, &test_key, "source", &source, vec![backup_row])?;
+    let task_key = key::object::<Task>(scope, &task.to_string());
+    let rows = vec![row(index::WAITS_ON, &vm_key), row(index::WAITS_ON, &task_key)];
+    object::put_section(&mut txn, state, &test_key, GUEST, &guest, rows)?;
+    let task = task::begin(request, &mut txn, Action::Run, &test, 0)?;
+    Ok((txn, (task, guest)))
+}
+
+/// The uid of an object that a transaction creates.
+fn created_uid(txn: &Txn, object_key: &str) -> Result<Uuid> {
+    #[derive(Deserialize)]
+    struct Record {
+        meta: Meta,
+    }
+    let put = txn.puts.iter().find(|put| put.key.as_str() == object_key);
+    let record = put.and_then(|put| serde_json::from_str::<Record>(put.value.get()).ok());
+    record.map(|it| it.meta.uid).ok_or_else(|| Error::internal("the restore created no VM"))
+}
+
+pub(crate) fn plan(state: &Snapshot, test_key: &str, now: Time) -> Result<Plan> {
+    let Some(test) = object::by_key::<BootTest>(state, test_key)? else {
+        return Ok(Plan::default());
+    };
+    let mut controller = Controller::new(state, &test, now)?;
+    let is_over = test.status.result.is_some() || test.meta.deleting.is_some();
+    match &test.status.guest {
+        Some(guest) if is_over => {
+            controller.store::<Location>(LOCATION, None, Vec::new())?;
+            if test.spec.plan.is_some() || controller.delete_vm(&guest.vm, guest.uid) {
+                controller.store::<BootTestGuest>(GUEST, None, Vec::new())?;
+            }
+        }
+        Some(guest) => watch(&mut controller, &test, guest)?,
+        None => remove_outdated(&mut controller, &test),
+    }
+    let idle = test.status.guest.as_ref().map(|_| Plan::wake(now.plus(POLL_INTERVAL)));
+    let txn = controller.finish(&[GUEST, LOCATION, RESULT]);
+    Ok(txn.map(Plan::commit).or(idle).unwrap_or_default())
+}
+
+/// Has the VM's node watch the running guest, and records the result once there is one.
+fn watch(
+    controller: &mut Controller<'_>,
+    test: &Object<BootTest>,
+    guest: &BootTestGuest,
+) -> Result<()> {
+    let found = controller.get::<Vm>(&guest.vm).filter(|vm| vm.meta.uid == guest.uid);
+    if let Some((state, reason)) = judge(controller, test, guest, found.as_ref()) {
+        return record(controller, test, state, reason);
+    }
+    let running = found.as_ref().filter(|vm| vm.status.state == VmState::Running);
+    let Some(node) = running.and_then(vm::node) else { return Ok(()) };
+    let location = Location { node: node.clone() };
+    controller.store(LOCATION, Some(&location), vec![row(index::NODE, node)])
+}
+
+/// The test's result and its reason; `None` while the guest may still come up.
+fn judge(
+    controller: &Controller<'_>,
+    test: &Object<BootTest>,
+    guest: &BootTestGuest,
+    vm: Option<&Object<Vm>>,
+) -> Option<(BootTestState, Option<String>)> {
+    let failed = |reason: String| Some((BootTestState::Failed, Some(reason)));
+    let inconclusive = |reason: String| Some((BootTestState::Inconclusive, Some(reason)));
+    let timeout = test.spec.timeout;
+    match &test.status.probe {
+        Some(probe) if probe.signal.is_some() => return Some((BootTestState::Passed, None)),
+        Some(_) => {
+            let seconds = timeout.0;
+            return failed(format!("no guest agent or login prompt appeared within {seconds} s"));
+        }
+        None => {}
+    }
+    let Some(vm) = vm.filter(|vm| vm.meta.deleting.is_none()) else {
+        return inconclusive(format!("VM \"{}\" was deleted", guest.vm));
+    };
+    let is_past = |limit: Seconds| test.meta.created.plus(limit) <= controller.now;
+    let reason = vm.status.reason.as_deref().unwrap_or("its node reported no reason");
+    if let Err(error) = controller.check_node(vm) {
+        return inconclusive(error.message);
+    }
+    match (controller.outcome(guest.task), vm.status.state) {
+        (Some(Err(error)), state) if state != VmState::Running => failed(error.message),
+        (Some(_), VmState::Failed) => failed(format!("the guest crashed: {reason}")),
+        (Some(_), VmState::Stopped) => failed("the guest stopped before it was up".to_owned()),
+        (_, VmState::Pending) if is_past(timeout) => {
+            inconclusive(format!("no node can run the VM: {reason}"))
+        }
+        _ if is_past(RESTORE_TIMEOUT) => inconclusive("the restore took over 12 hours".to_owned()),
+        _ => None,
+    }
+}
+
+fn record(
+    controller: &mut Controller<'_>,
+    test: &Object<BootTest>,
+    state: BootTestState,
+    reason: Option<String>,
+) -> Result<()> {
+    let probe = test.status.probe.as_ref().filter(|probe| probe.signal.is_some());
+    let (name, boot_ms) = (Name::new(test.name())?, probe.map(|probe| probe.boot_ms));
+    let result = BootTestResult { test: name, state, time: controller.now, reason, boot_ms };
+    controller.store(RESULT, Some(&result), Vec::new())?;
+    let backup = tested_backup(controller, test).filter(|_| state != BootTestState::Inconclusive);
+    let Some(backup) = backup else { return Ok(()) };
+    let (snapshot, scope) = (controller.state, Some(controller.scope()));
+    let (txn, backup_key) = (&mut controller.txn, key::object::<Backup>(scope, backup.name()));
+    require_unchanged(txn, scope, &backup);
+    object::put_section(txn, snapshot, &backup_key, "boot_test", &result, Vec::new())?;
+    let Some(reason) = &result.reason else { return Ok(()) };
+    let text = format!("backup \"{}\" failed its boot test: {reason}", backup.name());
+    controller.note(Level::Error, "boot-test.failed", text)
+}
+
+fn tested_backup(controller: &Controller<'_>, test: &Object<BootTest>) -> Option<Object<Backup>> {
+    let uid = test.status.source.as_ref()?.backup_uid;
+    controller.get::<Backup>(&test.spec.backup).filter(|backup| backup.meta.uid == uid)
+}
+
+/// Removes a finished test with its backup, and otherwise the earlier tests of its VM. This bounds
+/// the space that screenshots take in the store.
+fn remove_outdated(controller: &mut Controller<'_>, test: &Object<BootTest>) {
+    let (state, project) = (controller.state, controller.scope());
+    let is_awaited =
+        |test: &Object<BootTest>| task::open_for(state, project, test, Action::Run).is_some();
+    let vm_uid = test.status.source.as_ref().map(|source| source.vm_uid).unwrap_or_default();
+    let mut outdated = object::indexed::<BootTest>(state, index::BACKUP_OF, &vm_uid.to_string());
+    outdated.retain(|other| {
+        other.meta.project == test.meta.project
+            && other.meta.created < test.meta.created
+            && other.status.guest.is_none()
+    });
+    if tested_backup(controller, test).is_none() {
+        outdated.push(test.clone());
+    }
+    let removed: Vec<&Object<BootTest>> = match test.meta.deleting {
+        Some(_) => vec![test],
+        None => outdated.iter().filter(|other| !is_awaited(other)).collect(),
+    };
+    for old in removed {
+        controller.txn.frees = true;
+        object::remove(&mut controller.txn, state, Some(project), old);
+    }
+}
+
+pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
+    goal::evaluate_target::<BootTest>(state, project, task, |_, test| {
+        let backup = &test.spec.backup;
+        let result = test.status.result.as_ref().filter(|_| test.status.guest.is_none());
+        match result.map(|result| (result.state, &result.reason)) {
+            None => Verdict::Wait,
+            Some((_, None)) => Verdict::Done,
+            Some((BootTestState::Inconclusive, Some(reason))) => Verdict::Failed(
+                Error::unavailable(format!("backup \"{backup}\" could not be booted: {reason}")),
+            ),
+            Some((_, Some(reason))) => {
+                let message = format!("backup \"{backup}\" did not boot: {reason}");
+                Verdict::Failed(Error::conflict(message))
+            }
+        }
+    })
+}

@@ -1,0 +1,220 @@
+//! What the controllers of policies, boot tests and DR plans share: they submit requests through
+//! normal admission, and wait for the tasks of those requests.
+
+use std::collections::BTreeMap;
+
+use novacron_model::backup::BackupState;
+use novacron_model::cluster::node::NodeState;
+use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::task::TaskState;
+use novacron_model::{
+    Backup, Error, Kind, Level, Name, Node, Object, ObjectRef, Project, Result, Task, Time, Vm, key,
+};
+use novacron_store::{Key, Snapshot, Txn, object};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use uuid::Uuid;
+
+use crate::admission::{
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, require_unchanged_record,
+};
+use crate::compute::vm;
+use crate::events::{self, EventDraft};
+use crate::index::{self, Row, row};
+use crate::tenancy::quota;
+
+/// One reconciliation of an object. It submits at most one request, because each request is
+/// admitted on the snapshot and cannot see another.
+pub(super) struct Controller<'a> {
+    pub state: &'a Snapshot,
+    pub now: Time,
+    pub txn: Txn,
+    /// Contains a space, so that no user has this name.
+    actor: &'static str,
+    project: Object<Project>,
+    subject: ObjectRef,
+    object_key: String,
+    /// The state of the generator of uids, because planners may not use randomness.
+    seed: (u64, u64),
+}
+
+impl<'a> Controller<'a> {
+    pub fn new<K: Kind>(state: &'a Snapshot, object: &Object<K>, now: Time) -> Result<Self> {
+        let name = ProjectRef::of(state, object)?.name;
+        let project = object::expect::<Project>(state, None, name.as_str())?;
+        let object_key = key::object::<K>(Some(project.meta.uid), object.name());
+        let (high, low) = object.meta.uid.as_u64_pair();
+        let seed = (mix(high ^ mix(low)), mix(low ^ mix(state.revision())));
+        let (actor, subject) = (K::DESCRIPTOR.display_name, object.reference());
+        Ok(Self { state, now, txn: Txn::new(), actor, project, subject, object_key, seed })
+    }
+
+    pub fn scope(&self) -> Uuid {
+        self.project.meta.uid
+    }
+
+    pub fn get<K: Kind>(&self, name: &Name) -> Option<Object<K>> {
+        object::get::<K>(self.state, Some(self.scope()), name.as_str()).ok()?
+    }
+
+    /// Admits a request and adds it to the transaction. After an error, nothing was added.
+    pub fn submit<T>(
+        &mut self,
+        admit: impl FnOnce(&mut Request<'_>) -> Result<(Txn, T)>,
+    ) -> Result<T> {
+        let (txn, result) = self.dry_run(admit)?;
+        self.txn.merge(txn);
+        Ok(result)
+    }
+
+    /// Admits a request without carrying it out.
+    pub fn dry_run<T>(
+        &mut self,
+        admit: impl FnOnce(&mut Request<'_>) -> Result<(Txn, T)>,
+    ) -> Result<(Txn, T)> {
+        let (seed, now) = (&mut self.seed, self.now);
+        let mut fresh_uid = || next_uid(seed, now);
+        let mut request =
+            Request::for_controller(self.actor, self.state, now, &self.project, &mut fresh_uid);
+        let (txn, result) = admit(&mut request)?;
+        // A plan that exceeds a quota is postponed as a whole, which would hide the failure.
+        quota::charge(self.state, &mut txn.clone(), now)?;
+        Ok((txn, result))
+    }
+
+    /// Creates an object named `STEM-DATE-TIME-SUFFIX`, and returns its name and task.
+    pub fn create<K: Resource>(
+        &mut self,
+        stem: &str,
+        labels: BTreeMap<String, String>,
+        spec: K::Spec,
+    ) -> Result<(Name, Uuid)> {
+        let name = self.unique_name(stem)?;
+        let meta = DraftMeta { name: name.to_string(), labels, ..DraftMeta::default() };
+        let task = self.submit(|request| with_task(K::create(request, Draft { meta, spec })?))?;
+        Ok((name, task))
+    }
+
+    pub fn unique_name(&mut self, stem: &str) -> Result<Name> {
+        let digits = self.now.to_string().replace(['-', ':'], "").replace('T', "-");
+        let suffix = next_uid(&mut self.seed, self.now).simple().to_string();
+        Name::new(format!("{stem:.42}-{digits:.15}-{}", &suffix[28..]))
+    }
+
+    /// Requests the deletion of a temporary VM. Returns whether it is gone.
+    pub fn delete_vm(&mut self, name: &Name, uid: Uuid) -> bool {
+        let Some(vm) = self.get::<Vm>(name).filter(|vm| vm.meta.uid == uid) else { return true };
+        if vm.meta.deleting.is_none() {
+            let options = DeleteOptions { force: true, unprotect: true };
+            let deleted = self.submit(|request| Ok((Vm::delete(request, &vm, options)?.txn, ())));
+            if let Err(error) = deleted {
+                tracing::debug!(%error, %name, "the test VM cannot be deleted yet");
+            }
+        }
+        // A node that is down removes the VM when it returns.
+        vm.meta.deleting.is_some() && self.check_node(&vm).is_err()
+    }
+
+    /// Fails if the VM's node does not respond.
+    pub fn check_node(&self, vm: &Object<Vm>) -> Result<()> {
+        let Some(name) = vm::node(vm) else { return Ok(()) };
+        match self.get::<Node>(name).map(|node| node.status.state) {
+            Some(NodeState::Ready | NodeState::Suspect | NodeState::Maintenance) => Ok(()),
+            _ => Err(Error::unavailable(format!("node \"{name}\" does not respond"))),
+        }
+    }
+
+    pub fn task(&self, uid: Uuid) -> Option<Object<Task>> {
+        object::get::<Task>(self.state, Some(self.scope()), &uid.to_string()).ok()?
+    }
+
+    /// The result of a task; `None` while it runs.
+    pub fn outcome(&self, uid: Uuid) -> Option<Result<()>> {
+        let Some(task) = self.task(uid) else {
+            return Some(Err(Error::conflict(format!("task {uid} was deleted"))));
+        };
+        let outcome = task.status.outcome?;
+        Some(match outcome.state {
+            TaskState::Succeeded => Ok(()),
+            _ => Err(outcome.error.unwrap_or_else(|| Error::conflict("it was cancelled"))),
+        })
+    }
+
+    pub fn is_cancelled(&self, uid: Uuid) -> bool {
+        self.task(uid).is_some_and(|task| task.spec.cancel)
+    }
+
+    /// The index row that wakes the object when another one changes.
+    pub fn waits_on<K: Kind>(&self, name: &impl ToString) -> Row {
+        row(index::WAITS_ON, &key::object::<K>(Some(self.scope()), &name.to_string()))
+    }
+
+    /// Records an event about the object.
+    pub fn note(&mut self, level: Level, kind: &str, text: String) -> Result<()> {
+        let (actor, object) = (self.actor, Some(self.subject.clone()));
+        events::note(&mut self.txn, self.now, EventDraft { actor, level, kind, object, text })
+    }
+
+    /// Writes or deletes a section of the object, unless it has that value.
+    pub fn store<T: Serialize + DeserializeOwned + PartialEq>(
+        &mut self,
+        section: &str,
+        value: Option<&T>,
+        rows: Vec<Row>,
+    ) -> Result<()> {
+        let stored = object::section::<T>(self.state, &self.object_key, section)?;
+        match value {
+            _ if stored.as_ref() == value => Ok(()),
+            Some(value) => {
+                let object_key = &self.object_key;
+                object::put_section(&mut self.txn, self.state, object_key, section, value, rows)
+            }
+            None => {
+                self.txn.deletes.push(Key::from(key::section(&self.object_key, section)));
+                Ok(())
+            }
+        }
+    }
+
+    /// The transaction, if there is anything to commit. It applies only while the object and these
+    /// sections are unchanged.
+    pub fn finish(mut self, sections: &[&str]) -> Option<Txn> {
+        if self.txn.is_empty() {
+            return None;
+        }
+        require_unchanged_record(&mut self.txn, self.state, &self.object_key);
+        for section in sections {
+            let section = key::section(&self.object_key, section);
+            require_unchanged_record(&mut self.txn, self.state, &section);
+        }
+        Some(self.txn)
+    }
+}
+
+pub(super) fn with_task(admitted: Admitted) -> Result<(Txn, Uuid)> {
+    let task = admitted.task.ok_or_else(|| Error::internal("the request has no task"))?;
+    Ok((admitted.txn, task))
+}
+
+/// The instant of a backup that is complete, undamaged and not being deleted.
+pub(super) fn usable_since(backup: &Object<Backup>) -> Option<Time> {
+    let data = backup.status.data.as_ref();
+    data.filter(|_| backup.status.state == BackupState::Ready).map(|data| data.taken)
+}
+
+fn next_uid(seed: &mut (u64, u64), now: Time) -> Uuid {
+    *seed = (mix(seed.0 ^ seed.1), mix(seed.1));
+    let mut tail = [0; 10];
+    tail[..2].copy_from_slice(&seed.1.to_be_bytes()[..2]);
+    tail[2..].copy_from_slice(&seed.0.to_be_bytes());
+    let millis = u64::try_from(now.0).unwrap_or(0);
+    uuid::Builder::from_unix_timestamp_millis(millis, &tail).into_uuid()
+}
+
+/// One step of the `SplitMix64` generator.
+fn mix(value: u64) -> u64 {
+    let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}

@@ -1,0 +1,185 @@
+//! Runs a DR plan's test or failover: one boot test per VM, in the plan's order.
+//!
+//! A VM that fails does not hold up the later ones, because a partial recovery beats none.
+
+use novacron_model::backup::boot_test::BootTestSpec;
+use novacron_model::backup::dr_plan::{
+    DrMode, DrReadiness, DrRun, DrRunVm, DrVmState, MeasuredRto, RestorePurpose,
+};
+use novacron_model::backup::restore::BackupRestoreRequest;
+use novacron_model::backup::{DEFINITION, VmDefinition};
+use novacron_model::request::DraftMeta;
+use novacron_model::{Backup, DrPlan, Error, Level, Name, Object, Result, Task, Vm, key, network};
+use novacron_store::object;
+
+use super::RUN;
+use super::readiness::newest_backups;
+use crate::backup::controller::{Controller, usable_since};
+use crate::backup::{boot_test, restore};
+
+/// The most failed VMs that a run's error names.
+const NAMED_MAX: usize = 5;
+
+pub(super) fn advance(
+    controller: &mut Controller<'_>,
+    plan: &Object<DrPlan>,
+    readiness: &DrReadiness,
+    mut run: DrRun,
+) -> Result<()> {
+    if run.finished.is_none() {
+        recover(controller, plan, readiness, &mut run);
+    } else if run.mode == DrMode::Failover || delete_test_vms(controller, &run) {
+        return finish(controller, plan, &run);
+    }
+    let tasks = run.vms.iter().filter_map(|vm| vm.task).chain([run.task]);
+    let mut rows: Vec<_> = tasks.map(|task| controller.waits_on::<Task>(&task)).collect();
+    let restored = run.vms.iter().filter_map(|vm| vm.restored_as.as_ref());
+    rows.extend(restored.map(|name| controller.waits_on::<Vm>(name)));
+    controller.store(RUN, Some(&run), rows)
+}
+
+fn recover(
+    controller: &mut Controller<'_>,
+    plan: &Object<DrPlan>,
+    readiness: &DrReadiness,
+    run: &mut DrRun,
+) {
+    let elapsed = controller.now.since(run.started);
+    let is_cancelled = controller.is_cancelled(run.task);
+    for entry in run.vms.iter_mut().filter(|entry| is_open(entry)) {
+        match entry.task.and_then(|task| controller.outcome(task)) {
+            Some(Ok(())) => (entry.state, entry.up_after_ms) = (DrVmState::Up, Some(elapsed)),
+            Some(Err(error)) => fail(entry, error),
+            None if is_cancelled => fail(entry, Error::conflict("the run was cancelled")),
+            None => {}
+        }
+    }
+    let Some(order) = run.vms.iter().find(|entry| is_open(entry)).map(|entry| entry.order) else {
+        (run.finished, run.error) = (Some(controller.now), summarize_failures(run));
+        return;
+    };
+    let is_next = |entry: &DrRunVm| entry.state == DrVmState::Waiting && entry.order == order;
+    let next = run.vms.iter().position(is_next).filter(|_| readiness.scanned >= Some(run.started));
+    let Some(next) = next else { return };
+    if run.vms.iter().all(|entry| entry.state != DrVmState::Waiting || entry.backup.is_none()) {
+        choose_backups(controller, plan, run);
+    }
+    if let Err(error) = start_vm(controller, plan, run.mode, &mut run.vms[next]) {
+        fail(&mut run.vms[next], error);
+    }
+}
+
+fn is_open(entry: &DrRunVm) -> bool {
+    matches!(entry.state, DrVmState::Waiting | DrVmState::Starting)
+}
+
+fn fail(entry: &mut DrRunVm, error: Error) {
+    (entry.state, entry.error) = (DrVmState::Failed, Some(error.message));
+}
+
+/// Chooses all backups at once, so that a later scan cannot mix two generations.
+fn choose_backups(controller: &Controller<'_>, plan: &Object<DrPlan>, run: &mut DrRun) {
+    let backups = newest_backups(controller, plan, run.before);
+    for entry in run.vms.iter_mut().filter(|entry| entry.state == DrVmState::Waiting) {
+        let backup = backups.get(&entry.name);
+        entry.backup = backup.and_then(|backup| Name::new(backup.name()).ok());
+        entry.taken = backup.and_then(usable_since);
+    }
+}
+
+fn start_vm(
+    controller: &mut Controller<'_>,
+    plan: &Object<DrPlan>,
+    mode: DrMode,
+    entry: &mut DrRunVm,
+) -> Result<()> {
+    let backup = entry.backup.as_ref().and_then(|name| controller.get::<Backup>(name));
+    let backup = backup.ok_or_else(|| {
+        Error::conflict(format!("repository \"{}\" has no backup of it", plan.spec.repository))
+    })?;
+    let mut body = failover_request(controller, plan, &backup)?;
+    if mode == DrMode::Test {
+        // The test VM has no NICs, so a dry run finds the networks that a failover would lack.
+        controller.dry_run(|request| {
+            body.name = Some(boot_test::test_vm_name(&entry.name, (request.fresh_uid)())?);
+            Ok((restore::restore(request, &backup, &body)?.txn, ()))
+        })?;
+        let pool = body.pool;
+        body = BackupRestoreRequest { pool, ..boot_test::restore_request(RestorePurpose::Test) };
+    }
+    let name = controller.unique_name(entry.name.as_str())?;
+    let draft = DraftMeta { name: name.to_string(), ..DraftMeta::default() };
+    let spec = BootTestSpec {
+        backup: Name::new(backup.name())?,
+        timeout: plan.spec.boot_timeout,
+        plan: Some(Name::new(plan.name())?),
+    };
+    let (task, guest) =
+        controller.submit(|request| boot_test::start(request, draft, spec, body))?;
+    (entry.state, entry.boot_test, entry.task) = (DrVmState::Starting, Some(name), Some(task));
+    (entry.restored_as, entry.uid) = (Some(guest.vm), Some(guest.uid));
+    Ok(())
+}
+
+/// The restore of one VM, with the mappings of the networks that it uses.
+fn failover_request(
+    controller: &Controller<'_>,
+    plan: &Object<DrPlan>,
+    backup: &Object<Backup>,
+) -> Result<BackupRestoreRequest> {
+    let backup_key = key::object::<Backup>(Some(controller.scope()), backup.name());
+    let definition = object::section::<VmDefinition>(controller.state, &backup_key, DEFINITION)?;
+    let nics = definition.and_then(|definition| definition.spec.nics).unwrap_or_default();
+    let used: Vec<&str> = nics
+        .iter()
+        .map(|nic| nic.network.as_ref().map_or(network::DEFAULT, Name::as_str))
+        .collect();
+    let mut networks = plan.spec.networks.clone();
+    networks.retain(|mapping| used.contains(&mapping.from.as_str()));
+    let (pool, request) =
+        (plan.spec.pool.clone(), boot_test::restore_request(RestorePurpose::Failover));
+    Ok(BackupRestoreRequest { pool, networks, ..request })
+}
+
+fn summarize_failures(run: &DrRun) -> Option<String> {
+    let describe = |vm: &DrRunVm| Some(format!("VM \"{}\": {}", vm.name, vm.error.as_ref()?));
+    let mut failures: Vec<String> = run.vms.iter().filter_map(describe).collect();
+    let (failed, total) = (failures.len(), run.vms.len());
+    failures.truncate(NAMED_MAX);
+    (failed > 0)
+        .then(|| format!("{failed} of {total} VMs did not come up: {}", failures.join("; ")))
+}
+
+/// Requests the deletion of one VM. Returns whether all are gone.
+fn delete_test_vms(controller: &mut Controller<'_>, run: &DrRun) -> bool {
+    let mut all_gone = true;
+    for (name, uid) in run.vms.iter().filter_map(|vm| vm.restored_as.as_ref().zip(vm.uid)) {
+        all_gone &= controller.txn.is_empty() && controller.delete_vm(name, uid);
+    }
+    all_gone
+}
+
+fn finish(controller: &mut Controller<'_>, plan: &Object<DrPlan>, run: &DrRun) -> Result<()> {
+    let (section, noun) = match run.mode {
+        DrMode::Test => ("last_test", "test"),
+        DrMode::Failover => ("last_failover", "failover"),
+    };
+    controller.store::<DrRun>(RUN, None, Vec::new())?;
+    controller.store(section, Some(run), Vec::new())?;
+    let subject = format!("the {noun} of DR plan \"{}\"", plan.name());
+    if let Some(error) = &run.error {
+        return controller.note(
+            Level::Error,
+            "dr-plan.failed",
+            format!("{subject} failed: {error}"),
+        );
+    }
+    let measured = run.finished.unwrap_or(controller.now);
+    let duration_ms = measured.since(run.started);
+    if run.vms.iter().all(|vm| vm.state == DrVmState::Up) {
+        let rto = MeasuredRto { mode: run.mode, measured, duration_ms };
+        controller.store("rto", Some(&rto), Vec::new())?;
+    }
+    let text = format!("{subject} succeeded in {} s", duration_ms.div_ceil(1000));
+    controller.note(Level::Info, "dr-plan.succeeded", text)
+}

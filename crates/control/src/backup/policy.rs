@@ -1,0 +1,225 @@
+//! Backup policies: admission, and the controller that starts their runs.
+//!
+//! Each reconciliation commits a request together with the run's record of it, so a crash neither
+//! loses nor repeats a backup. Runs that were missed result in one run.
+
+mod coverage;
+mod expiry;
+mod run;
+mod vm_backups;
+
+use novacron_model::backup::policy::{
+    BackupPolicySpec, BackupPolicyStatus, CoveredVm, LABEL, PolicyCoverage, PolicyMaintenance,
+    PolicyRun, PolicyRunVm, PolicyVmState,
+};
+use novacron_model::meta::check_labels;
+use novacron_model::request::Draft;
+use novacron_model::task::Action;
+use novacron_model::{
+    Backup, BackupKey, BackupPolicy, Bytes, Error, Object, Repository, Result, Seconds, Task, Time,
+    key,
+};
+use novacron_store::{Snapshot, Txn, object};
+
+use super::controller::Controller;
+use super::{boot_test, check_bandwidth};
+use crate::admission::{
+    Admitted, ProjectRef, Request, Resource, require_unchanged, require_unchanged_record,
+};
+use crate::index::{self, Row, row};
+use crate::plan::Plan;
+use crate::task::Verdict;
+use crate::{reference, task};
+
+const COVERAGE: &str = "coverage";
+const RUN: &str = "run";
+const PARALLEL_MAX: u32 = 32;
+const QUOTA_MIN: Bytes = Bytes::mib(1);
+/// How often a policy looks for changes of labels and backups, which do not wake it.
+const POLL_INTERVAL: Seconds = Seconds(60);
+
+impl Resource for BackupPolicy {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        let (mut txn, mut spec) = (Txn::new(), draft.spec);
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        let rows = resolve_spec(request, &mut txn, &mut spec)?;
+        let policy = Object::<Self> { meta, spec, status: BackupPolicyStatus::default() };
+        request.put_new(&mut txn, &policy, rows)?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        mut new: Object<Self>,
+    ) -> Result<Admitted> {
+        let mut txn = Txn::new();
+        let rows = resolve_spec(request, &mut txn, &mut new.spec)?;
+        request.put_changed(&mut txn, old, &new, Some(rows))?;
+        Ok(Admitted::done(txn))
+    }
+}
+
+/// Validates a spec without its references.
+pub fn check_spec(spec: &mut BackupPolicySpec) -> Result<()> {
+    check_labels(&spec.selector).map_err(|error| error.at("spec.selector"))?;
+    spec.schedule.check()?;
+    spec.keep.check()?;
+    boot_test::check_timeout(spec.boot_timeout, "spec.boot_timeout")?;
+    if !(1..=PARALLEL_MAX).contains(&spec.parallel) {
+        let message = format!("a policy backs up 1 to {PARALLEL_MAX} VMs at once");
+        return Err(Error::invalid("spec.parallel", message));
+    }
+    check_bandwidth(bandwidth_share(spec, spec.parallel))
+        .map_err(|error| error.hint("the backups that run in parallel share the limit"))?;
+    if spec.quota.is_some_and(|quota| quota < QUOTA_MIN) {
+        let message = format!("the quota must be at least {QUOTA_MIN}");
+        return Err(Error::invalid("spec.quota", message).hint("add a unit, such as 500GiB"));
+    }
+    if spec.replicate_to.as_ref() == Some(&spec.repository) {
+        let message = "a policy cannot replicate to its own repository";
+        return Err(Error::invalid("spec.replicate_to", message));
+    }
+    Ok(())
+}
+
+fn bandwidth_share(spec: &BackupPolicySpec, backups: u32) -> Option<Bytes> {
+    spec.bandwidth.map(|limit| Bytes(limit.0 / u64::from(backups.max(1))))
+}
+
+/// Returns the index rows that keep the repositories and the key from being deleted.
+fn resolve_spec(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    spec: &mut BackupPolicySpec,
+) -> Result<Vec<Row>> {
+    check_spec(spec)?;
+    let (state, scope) = (request.state, Some(request.project_ref()?.uid));
+    let mut rows = Vec::new();
+    let replica = spec.replicate_to.as_ref().map(|name| (name, "spec.replicate_to"));
+    for (name, field) in [(&spec.repository, "spec.repository")].into_iter().chain(replica) {
+        reference::find::<Repository>(state, txn, None, name.as_str(), field)?;
+        rows.push(row(index::REPOSITORY, name));
+    }
+    let key = reference::find::<BackupKey>(state, txn, scope, spec.key.as_str(), "spec.key")?;
+    rows.push(row(index::BACKUP_KEY, &key.meta.uid));
+    Ok(rows)
+}
+
+/// Starts a run now, even if the policy is paused. The schedule is unaffected.
+pub fn run_now(request: &mut Request<'_>, policy: &Object<BackupPolicy>) -> Result<Admitted> {
+    let (state, scope, name) = (request.state, Some(request.project_ref()?.uid), policy.name());
+    if policy.status.run.is_some() {
+        return Err(Error::conflict(format!("backup policy \"{name}\" is running"))
+            .hint(format!("follow it with `novacron backup policy show {name}`")));
+    }
+    let vms = PolicyPass::new(state, policy, request.now)?.covered_vms()?;
+    if vms.is_empty() {
+        return Err(Error::conflict(format!("backup policy \"{name}\" selects no VM with disks"))
+            .hint("check the labels of the policy and of the VMs"));
+    }
+    let (mut txn, policy_key) = (Txn::new(), key::object::<BackupPolicy>(scope, name));
+    require_unchanged(&mut txn, scope, policy);
+    require_unchanged_record(&mut txn, state, &key::section(&policy_key, RUN));
+    let task = task::begin(request, &mut txn, Action::Run, policy, 0)?;
+    let run = PolicyRun { task: Some(task), ..new_run(&vms, request.now) };
+    let rows = vec![row(index::WAITS_ON, &key::object::<Task>(scope, &task.to_string()))];
+    object::put_section(&mut txn, state, &policy_key, RUN, &run, rows)?;
+    Ok(Admitted::task(txn, task))
+}
+
+/// The VMs with the oldest backups go first.
+fn new_run(covered: &[CoveredVm], now: Time) -> PolicyRun {
+    let mut covered: Vec<&CoveredVm> = covered.iter().collect();
+    covered.sort_by_key(|vm| vm.last_backup);
+    let entry = |vm: &CoveredVm| PolicyRunVm {
+        name: vm.name.clone(),
+        state: PolicyVmState::Pending,
+        backup: None,
+        task: None,
+        attempts: 0,
+        retry_at: None,
+        error: None,
+    };
+    let vms = covered.into_iter().map(entry).collect();
+    PolicyRun { started: now, step_started: now, vms, ..PolicyRun::default() }
+}
+
+/// One reconciliation of a policy.
+struct PolicyPass<'a> {
+    controller: Controller<'a>,
+    policy: &'a Object<BackupPolicy>,
+    /// The backups with the policy's label.
+    backups: Vec<Object<Backup>>,
+    coverage: PolicyCoverage,
+    maintenance: PolicyMaintenance,
+    /// When to reconcile again if nothing changes.
+    wake: Time,
+}
+
+impl<'a> PolicyPass<'a> {
+    fn new(state: &'a Snapshot, policy: &'a Object<BackupPolicy>, now: Time) -> Result<Self> {
+        let mut backups = object::indexed::<Backup>(state, &key::label_index(LABEL), policy.name());
+        backups.retain(|backup| backup.meta.project == policy.meta.project);
+        Ok(Self {
+            controller: Controller::new(state, policy, now)?,
+            policy,
+            backups,
+            coverage: policy.status.coverage.clone().unwrap_or_default(),
+            maintenance: policy.status.maintenance,
+            wake: now.plus(POLL_INTERVAL),
+        })
+    }
+
+    fn wake_at(&mut self, time: Time) {
+        if time > self.controller.now {
+            self.wake = self.wake.min(time);
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        self.coverage.next.is_some_and(|next| next <= self.controller.now)
+    }
+}
+
+pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan> {
+    let Some(policy) = object::by_key::<BackupPolicy>(state, policy_key)? else {
+        return Ok(Plan::default());
+    };
+    let mut pass = PolicyPass::new(state, &policy, now)?;
+    pass.update_coverage()?;
+    let mut run = policy.status.run.clone();
+    if run.is_none() && pass.is_due() {
+        pass.coverage.next = Some(policy.spec.schedule.after(now)?);
+        run = Some(new_run(&pass.coverage.vms, now));
+    }
+    if let Some(run) = &mut run {
+        pass.advance(run)?;
+    }
+    let PolicyPass { mut controller, coverage, maintenance, wake, .. } = pass;
+    if let Some(finished) = run.take_if(|run| run.finished.is_some()) {
+        controller.store("last_run", Some(&finished), Vec::new())?;
+    }
+    let tasks = run.iter().flat_map(|run| {
+        run.vms.iter().filter_map(|vm| vm.task).chain(run.task).chain(run.step_task)
+    });
+    let rows = tasks.map(|task| controller.waits_on::<Task>(&task)).collect();
+    controller.store(RUN, run.as_ref(), rows)?;
+    controller.store(COVERAGE, Some(&coverage), Vec::new())?;
+    controller.store("maintenance", Some(&maintenance), Vec::new())?;
+    Ok(controller.finish(&[RUN, COVERAGE]).map_or_else(|| Plan::wake(wake), Plan::commit))
+}
+
+pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
+    let name = &task.spec.target.name;
+    let status = object::get::<BackupPolicy>(state, Some(project.uid), name)?.map(|it| it.status);
+    let BackupPolicyStatus { run, last_run, .. } = status.unwrap_or_default();
+    let is_own = |run: &PolicyRun| run.task == Some(task.meta.uid);
+    Ok(match last_run.filter(is_own).map(|run| run.errors) {
+        _ if run.as_ref().is_some_and(is_own) => Verdict::Wait,
+        _ if task.spec.cancel => Verdict::Cancelled(None),
+        Some(errors) if errors.is_empty() => Verdict::Done,
+        Some(errors) => Verdict::Failed(Error::unavailable(errors.join("; "))),
+        None => Verdict::Failed(Error::conflict(format!("backup policy \"{name}\" was deleted"))),
+    })
+}

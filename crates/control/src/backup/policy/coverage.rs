@@ -1,0 +1,106 @@
+//! Which VMs a policy selects, when its next run is due, and which VMs are overdue.
+
+use std::collections::BTreeMap;
+
+use novacron_model::backup::boot_test;
+use novacron_model::backup::policy::CoveredVm;
+use novacron_model::{Level, Name, Object, Result, Seconds, Time, Vm};
+use novacron_store::object;
+use uuid::Uuid;
+
+use super::PolicyPass;
+use crate::backup::controller::usable_since;
+
+/// How far the clock of a node may differ from that of the leader.
+const CLOCK_SKEW: Seconds = Seconds(30);
+
+impl PolicyPass<'_> {
+    pub(super) fn selects(&self, vm: &Object<Vm>) -> bool {
+        let labels = &vm.meta.labels;
+        self.policy.spec.selector.iter().all(|(key, value)| labels.get(key) == Some(value))
+            && !labels.contains_key(boot_test::LABEL)
+            && !vm.spec.disks.is_empty()
+            && vm.meta.deleting.is_none()
+    }
+
+    /// The selected VMs with their newest backups.
+    pub(super) fn covered_vms(&self) -> Result<Vec<CoveredVm>> {
+        let (controller, spec) = (&self.controller, &self.policy.spec);
+        let known: BTreeMap<Uuid, &CoveredVm> =
+            self.coverage.vms.iter().map(|vm| (vm.uid, vm)).collect();
+        let backups = self.newest_backups(Some(&spec.repository));
+        let replicas = self.newest_backups(spec.replicate_to.as_ref());
+        let is_plausible = |time: &Time| *time <= controller.now.plus(CLOCK_SKEW);
+        let covered = |vm: &Object<Vm>| -> Result<CoveredVm> {
+            let (uid, old) = (vm.meta.uid, known.get(&vm.meta.uid));
+            Ok(CoveredVm {
+                name: Name::new(vm.name())?,
+                uid,
+                since: old.map_or(controller.now, |old| old.since.min(controller.now)),
+                last_backup: backups.get(&uid).copied(),
+                last_replica: replicas.get(&uid).copied(),
+                last_boot_test: old.and_then(|old| old.last_boot_test).filter(is_plausible),
+                overdue: old.is_some_and(|old| old.overdue),
+            })
+        };
+        let vms = object::list::<Vm>(controller.state, Some(controller.scope()));
+        vms.iter().filter(|vm| self.selects(vm)).map(covered).collect()
+    }
+
+    /// The instant of each VM's newest usable backup in a repository.
+    fn newest_backups(&self, repository: Option<&Name>) -> BTreeMap<Uuid, Time> {
+        let mut newest = BTreeMap::new();
+        for backup in self.backups.iter().filter(|it| Some(&it.spec.repository) == repository) {
+            if let Some((data, taken)) = backup.status.data.as_ref().zip(usable_since(backup)) {
+                let time = newest.entry(data.vm_uid).or_insert(taken);
+                *time = taken.max(*time);
+            }
+        }
+        newest
+    }
+
+    pub(super) fn update_coverage(&mut self) -> Result<()> {
+        let (policy, now) = (self.policy, self.controller.now);
+        let schedule = &policy.spec.schedule;
+        let is_changed = self.coverage.generation != policy.meta.generation;
+        let upcoming = schedule.after(now)?;
+        let next = match self.coverage.next {
+            _ if policy.spec.paused => None,
+            Some(next) if next <= now => Some(next),
+            // A later time was computed while the clock was ahead. One run of slack keeps a clock
+            // that steps back from repeating a run.
+            Some(next) if !is_changed && next <= schedule.after(upcoming)? => Some(next),
+            _ => Some(upcoming),
+        };
+        let mut vms = self.covered_vms()?;
+        for vm in &mut vms {
+            if is_changed && !vm.overdue {
+                vm.since = now;
+            }
+            self.update_overdue(vm)?;
+        }
+        self.wake_at(next.unwrap_or(now));
+        (self.coverage.generation, self.coverage.next) = (policy.meta.generation, next);
+        self.coverage.vms = vms;
+        Ok(())
+    }
+
+    fn update_overdue(&mut self, vm: &mut CoveredVm) -> Result<()> {
+        let (policy, now) = (self.policy, self.controller.now);
+        // A backup from a clock that was ahead must not hide that later ones are missing.
+        let last = vm.last_backup.filter(|last| *last <= now.plus(policy.spec.overdue_after));
+        let covered_until = vm.since.max(last.unwrap_or_default().plus(CLOCK_SKEW));
+        let due = policy.spec.schedule.after(covered_until)?;
+        let deadline = due.plus(policy.spec.overdue_after);
+        self.wake_at(deadline);
+        let was_overdue = vm.overdue;
+        vm.overdue = !policy.spec.paused && deadline <= now;
+        if was_overdue || !vm.overdue {
+            return Ok(());
+        }
+        let (name, policy) = (&vm.name, policy.name());
+        let text =
+            format!("VM \"{name}\" is overdue: policy \"{policy}\" had a backup due at {due}");
+        self.controller.note(Level::Warning, "backup.overdue", text)
+    }
+}

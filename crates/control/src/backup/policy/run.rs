@@ -1,0 +1,166 @@
+//! The steps of a policy's run, and the jobs and boot tests that carry them out.
+
+use std::collections::BTreeMap;
+
+use novacron_model::backup::boot_test::BootTestSpec;
+use novacron_model::backup::job::{BackupJobSpec, BackupOperation};
+use novacron_model::backup::policy::{LABEL, PolicyRun, PolicyStep, PolicyVmState};
+use novacron_model::{BackupJob, BootTest, Bytes, Level, Name, Result, Seconds, Time};
+use uuid::Uuid;
+
+use super::PolicyPass;
+
+const ERRORS_MAX: usize = 20;
+
+pub(super) fn add_error(run: &mut PolicyRun, text: String) {
+    if run.errors.len() < ERRORS_MAX {
+        run.errors.push(text);
+    }
+}
+
+/// A step's successor, and its name in messages.
+fn describe(step: PolicyStep) -> (PolicyStep, &'static str) {
+    match step {
+        PolicyStep::CheckQuota => (PolicyStep::BackUp, "the quota check"),
+        PolicyStep::BackUp => (PolicyStep::Replicate, "the backup"),
+        PolicyStep::Replicate => (PolicyStep::Scrub, "the replication"),
+        PolicyStep::Scrub => (PolicyStep::ScrubReplica, "the scrub"),
+        PolicyStep::ScrubReplica => (PolicyStep::BootTest, "the scrub of the replica"),
+        PolicyStep::BootTest => (PolicyStep::Expire, "a boot test"),
+        PolicyStep::Expire => (PolicyStep::Prune, "the expiry"),
+        PolicyStep::Prune => (PolicyStep::PruneReplica, "the prune"),
+        PolicyStep::PruneReplica | PolicyStep::Done => {
+            (PolicyStep::Done, "the prune of the replica")
+        }
+    }
+}
+
+/// Whether an interval has passed. Runs vary in length, so nine tenths of it are enough.
+fn has_elapsed(last: Option<Time>, interval: Seconds, now: Time) -> bool {
+    last.is_none_or(|last| last > now || last.plus(Seconds(interval.0 / 10 * 9)) <= now)
+}
+
+impl PolicyPass<'_> {
+    /// Works on the current step, and moves to the next one when it is complete.
+    pub(super) fn advance(&mut self, run: &mut PolicyRun) -> Result<()> {
+        let now = self.controller.now;
+        if run.task.is_some_and(|task| self.controller.is_cancelled(task)) {
+            add_error(run, "the run was cancelled".to_owned());
+            run.finished = Some(now);
+            return Ok(());
+        }
+        let is_complete = match (run.step_task, run.step) {
+            (Some(task), _) => self.await_task(run, task)?,
+            (None, PolicyStep::BackUp) => self.back_up(run)?,
+            (None, PolicyStep::BootTest) => self.start_boot_test(run)?,
+            (None, PolicyStep::Expire) => self.expire(run)?,
+            (None, _) => self.start_job(run)?,
+        };
+        if is_complete {
+            (run.step, run.step_started) = (describe(run.step).0, now);
+            run.finished = (run.step == PolicyStep::Done).then_some(now);
+        }
+        Ok(())
+    }
+
+    pub(super) fn fail_step(&mut self, run: &mut PolicyRun, reason: &str) -> Result<()> {
+        let text = format!("{} failed: {reason}", describe(run.step).1);
+        let event = format!("backup policy \"{}\": {text}", self.policy.name());
+        add_error(run, text);
+        self.controller.note(Level::Error, "backup-policy.failed", event)
+    }
+
+    fn await_task(&mut self, run: &mut PolicyRun, task: Uuid) -> Result<bool> {
+        let Some(result) = self.controller.outcome(task) else { return Ok(false) };
+        run.step_task = None;
+        match (result, run.step) {
+            (Err(error), _) => self.fail_step(run, &error.message)?,
+            (_, PolicyStep::Scrub) => self.maintenance.scrubbed = Some(run.started),
+            (_, PolicyStep::ScrubReplica) => self.maintenance.replica_scrubbed = Some(run.started),
+            (_, PolicyStep::CheckQuota | PolicyStep::Prune) => {
+                self.maintenance.usage = self.usage_of(task).unwrap_or(self.maintenance.usage);
+            }
+            _ => {}
+        }
+        Ok(run.step != PolicyStep::BootTest)
+    }
+
+    fn usage_of(&self, prune: Uuid) -> Option<Bytes> {
+        let name = Name::new(self.controller.task(prune)?.spec.target.name).ok()?;
+        Some(self.controller.get::<BackupJob>(&name)?.status.result?.usage)
+    }
+
+    /// Returns `true` if the step has no job to wait for.
+    fn start_job(&mut self, run: &mut PolicyRun) -> Result<bool> {
+        let Some(spec) = self.job_spec(run) else { return Ok(true) };
+        let labels = BTreeMap::from([(LABEL.to_owned(), self.policy.name().to_owned())]);
+        match self.controller.create::<BackupJob>(self.policy.name(), labels, spec) {
+            Ok((_, task)) => run.step_task = Some(task),
+            Err(error) => self.fail_step(run, &error.message)?,
+        }
+        Ok(run.step_task.is_none())
+    }
+
+    fn job_spec(&self, run: &PolicyRun) -> Option<BackupJobSpec> {
+        let (spec, maintenance) = (&self.policy.spec, &self.maintenance);
+        let (primary, replica) = (&spec.repository, spec.replicate_to.as_ref());
+        let is_scrub_due = |last| spec.scrub && has_elapsed(last, spec.scrub_interval, run.started);
+        let (operation, repository) = match run.step {
+            PolicyStep::CheckQuota if maintenance.usage >= spec.quota? => {
+                (BackupOperation::Prune, primary)
+            }
+            PolicyStep::Replicate => (BackupOperation::Sync, replica?),
+            PolicyStep::Scrub if is_scrub_due(maintenance.scrubbed) => {
+                (BackupOperation::Verify, primary)
+            }
+            PolicyStep::ScrubReplica if is_scrub_due(maintenance.replica_scrubbed) => {
+                (BackupOperation::Verify, replica?)
+            }
+            PolicyStep::Prune => (BackupOperation::Prune, primary),
+            PolicyStep::PruneReplica => (BackupOperation::Prune, replica?),
+            _ => return None,
+        };
+        let is_sync = operation == BackupOperation::Sync;
+        let source = if is_sync { primary } else { repository };
+        let mut stored = self.backups.iter().filter(|it| it.status.data.is_some());
+        let has_data =
+            run.step == PolicyStep::CheckQuota || stored.any(|it| it.spec.repository == *source);
+        let selector = is_sync.then(|| (LABEL.to_owned(), self.policy.name().to_owned()));
+        has_data.then(|| BackupJobSpec {
+            keys: vec![spec.key.clone()],
+            bandwidth: spec.bandwidth.filter(|_| operation != BackupOperation::Prune),
+            from: is_sync.then(|| primary.clone()),
+            selector: selector.into_iter().collect(),
+            ..BackupJobSpec::new(operation, repository.clone())
+        })
+    }
+
+    /// Tests the VM whose last test is oldest. Returns `true` when none is left, or when the next
+    /// run is due: tests must not delay backups.
+    fn start_boot_test(&mut self, run: &mut PolicyRun) -> Result<bool> {
+        let spec = &self.policy.spec;
+        let has_started =
+            self.coverage.vms.iter().any(|vm| vm.last_boot_test >= Some(run.step_started));
+        if !spec.boot_test || (has_started && self.is_due()) {
+            return Ok(true);
+        }
+        let candidates = self.coverage.vms.iter_mut().filter_map(|vm| {
+            let entry = run.vms.iter().find(|entry| entry.name == vm.name)?;
+            let is_wanted = entry.state == PolicyVmState::Succeeded
+                && vm.last_boot_test < Some(run.step_started)
+                && has_elapsed(vm.last_boot_test, spec.boot_test_interval, run.step_started);
+            Some((vm, entry.backup.clone().filter(|_| is_wanted)?))
+        });
+        let Some((vm, backup)) = candidates.min_by_key(|(vm, _)| vm.last_boot_test) else {
+            return Ok(true);
+        };
+        vm.last_boot_test = Some(self.controller.now.max(run.step_started));
+        let stem = vm.name.to_string();
+        let test = BootTestSpec { backup, timeout: spec.boot_timeout, plan: None };
+        match self.controller.create::<BootTest>(&stem, BTreeMap::new(), test) {
+            Ok((_, task)) => run.step_task = Some(task),
+            Err(error) => self.fail_step(run, &format!("VM \"{stem}\": {error}"))?,
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,93 @@
+//! The metric series of backups, policies and DR plans.
+
+use std::collections::BTreeMap;
+
+use novacron_model::backup::boot_test::BootTestState;
+use novacron_model::backup::policy::PolicyVmState;
+use novacron_model::monitoring::collect::{Scrape, float};
+use novacron_model::{Backup, BackupPolicy, DrPlan, Meta, Object, ProjectName, Time};
+use novacron_store::{Snapshot, object};
+
+use super::controller::usable_since;
+
+/// Adds the series of the whole cluster.
+pub fn collect(state: &Snapshot, now: Time, out: &mut Scrape) {
+    let backups = object::list::<Backup>(state, None);
+    let mut by_vm: BTreeMap<[&str; 3], Vec<&Object<Backup>>> = BTreeMap::new();
+    for backup in backups.iter().filter(|backup| backup.status.data.is_some()) {
+        let key = [project(&backup.meta), backup.spec.vm.as_str(), backup.spec.repository.as_str()];
+        by_vm.entry(key).or_default().push(backup);
+    }
+    for ([project, vm, repository], backups) in by_vm {
+        let labels = [("project", project), ("vm", vm), ("repository", repository)];
+        vm_series(&backups, &labels, now, out);
+    }
+    for policy in object::list::<BackupPolicy>(state, None) {
+        policy_series(&policy, out);
+    }
+    for plan in object::list::<DrPlan>(state, None) {
+        let labels = [("project", project(&plan.meta)), ("plan", plan.name())];
+        if let Some(point) = plan.status.readiness.as_ref().and_then(|it| it.recovery_point) {
+            let help = "Age of the oldest backup that a failover would use.";
+            out.gauge("novacron_dr_rpo_seconds", help, &labels, seconds(now.since(point)));
+        }
+        if let Some(rto) = plan.status.rto {
+            let help = "Duration of the last complete test or failover.";
+            out.gauge("novacron_dr_rto_seconds", help, &labels, seconds(rto.duration_ms));
+        }
+    }
+}
+
+pub(super) fn project(meta: &Meta) -> &str {
+    meta.project.as_ref().map_or("", ProjectName::as_str)
+}
+
+fn seconds(millis: u64) -> f64 {
+    float(millis) / 1000.0
+}
+
+fn count(items: usize) -> f64 {
+    float(items as u64)
+}
+
+fn vm_series(backups: &[&Object<Backup>], labels: &[(&str, &str)], now: Time, out: &mut Scrape) {
+    let usable = || backups.iter().filter(|backup| usable_since(backup).is_some());
+    let damaged = backups.iter().filter(|it| it.status.verification.is_some_and(|it| !it.intact));
+    out.gauge("novacron_backups", "Complete, undamaged backups.", labels, count(usable().count()));
+    let help = "Backups in which verification found damage.";
+    out.gauge("novacron_backups_damaged", help, labels, count(damaged.count()));
+    let newest = usable().filter_map(|it| it.status.data.as_ref()).max_by_key(|data| data.taken);
+    if let Some(data) = newest {
+        let help = "Age of the newest undamaged backup.";
+        out.gauge("novacron_backup_age_seconds", help, labels, seconds(now.since(data.taken)));
+        let help = "Time that the newest backup took.";
+        out.gauge("novacron_backup_duration_seconds", help, labels, seconds(data.duration_ms));
+        let help = "Data that the newest backup added to the repository.";
+        out.gauge("novacron_backup_stored_bytes", help, labels, float(data.stored.0));
+    }
+    let tests = backups.iter().filter_map(|backup| backup.status.boot_test.as_ref());
+    if let Some(test) = tests.max_by_key(|test| test.time) {
+        let passed = f64::from(u8::from(test.state == BootTestState::Passed));
+        let help = "Whether the latest boot test passed.";
+        out.gauge("novacron_backup_boot_test_passed", help, labels, passed);
+    }
+}
+
+fn policy_series(policy: &Object<BackupPolicy>, out: &mut Scrape) {
+    let (status, vms) = (&policy.status, policy.status.vms());
+    let labels = &[("project", project(&policy.meta)), ("policy", policy.name())];
+    out.gauge("novacron_backup_policy_vms", "VMs that a policy selects.", labels, count(vms.len()));
+    let overdue = count(vms.iter().filter(|vm| vm.overdue).count());
+    out.gauge("novacron_backup_policy_overdue_vms", "VMs that are overdue.", labels, overdue);
+    let entries = status.last_run.iter().flat_map(|run| &run.vms);
+    let failed = count(entries.filter(|vm| vm.state == PolicyVmState::Failed).count());
+    let help = "VMs that the last run did not back up.";
+    out.gauge("novacron_backup_policy_failed_vms", help, labels, failed);
+    let help = "Space that counts against the policy's quota.";
+    out.gauge(
+        "novacron_backup_policy_usage_bytes",
+        help,
+        labels,
+        float(status.maintenance.usage.0),
+    );
+}

@@ -1,0 +1,277 @@
+//! Disaster recovery plans: the VMs to restore from a repository, their start order and networks.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use super::restore::NetworkMapping;
+use crate::kind::{
+    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    VerbResponse, Visibility, WriteCheck,
+};
+use crate::meta::{Kind, Meta, Scope};
+use crate::name::Name;
+use crate::units::{Seconds, Time};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DrPlan;
+
+impl Kind for DrPlan {
+    const KIND: &'static str = "dr-plan";
+    const PLURAL: &'static str = "dr-plans";
+    const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::DrPlan,
+        display_name: "DR plan",
+        allows: Allows::ALL,
+        verbs: VERBS,
+        rbac: Rbac::of(Area::Workloads),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Blocks,
+        agent: AgentWork::None,
+    };
+    type Spec = DrPlanSpec;
+    type Status = DrPlanStatus;
+
+    fn summarize(_meta: &Meta, _spec: &DrPlanSpec, status: &mut DrPlanStatus) {
+        let runs = || status.last_test.iter().chain(&status.last_failover);
+        let last = runs().max_by_key(|run| run.started);
+        let failure = last.and_then(|run| run.error.clone());
+        let is_failover = last.is_some_and(|run| run.mode == DrMode::Failover);
+        let readiness = status.readiness.as_ref().filter(|it| it.scanned.is_some());
+        let problem = readiness.and_then(DrReadiness::problem);
+        (status.state, status.reason) = match (&status.run, failure) {
+            (Some(run), _) if run.mode == DrMode::Test => (DrPlanState::Testing, None),
+            (Some(_), _) => (DrPlanState::FailingOver, None),
+            (None, Some(failure)) => (DrPlanState::Failed, Some(failure)),
+            _ if is_failover => (DrPlanState::FailedOver, None),
+            _ if readiness.is_none() => (DrPlanState::Pending, None),
+            _ if problem.is_some() => (DrPlanState::AtRisk, problem),
+            _ => (DrPlanState::Ready, None),
+        };
+    }
+}
+
+const VERBS: &[Verb] = &[
+    Verb::new(
+        "test",
+        "Boots copies of the VMs without NICs in the plan's order, then deletes them.",
+        Some(Body::optional::<DrRequest>()),
+        VerbResponse::Task,
+    ),
+    Verb::new(
+        "failover",
+        "Restores the VMs under their own names and starts them in the plan's order.",
+        Some(Body::optional::<DrRequest>()),
+        VerbResponse::Task,
+    ),
+];
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DrPlanSpec {
+    /// The repository that receives the other cluster's backups.
+    pub repository: Name,
+    #[schema(min_items = 1, max_items = 256)]
+    pub vms: Vec<DrVm>,
+    /// Maps the networks of the other cluster to networks here. Others keep their names.
+    #[serde(default)]
+    #[schema(max_items = 64)]
+    pub networks: Vec<NetworkMapping>,
+    /// The pool of all volumes. Defaults to each disk's original pool, or else `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Name>,
+    /// How long each guest may take to boot. Defaults to 5 minutes.
+    #[serde(default = "super::boot_test::default_timeout")]
+    pub boot_timeout: Seconds,
+    /// The plan is at risk when a VM's newest backup is older than this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rpo_target: Option<Seconds>,
+    /// The time between scans of the repository for new backups. Defaults to 15 minutes.
+    #[serde(default = "default_scan_interval")]
+    pub scan_interval: Seconds,
+}
+
+fn default_scan_interval() -> Seconds {
+    Seconds(900)
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DrVm {
+    /// The VM's name in its backups.
+    pub name: Name,
+    /// A VM starts when all VMs with a lower number are up or have failed.
+    #[serde(default)]
+    pub order: u32,
+}
+
+/// Body of `test` and `failover`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DrRequest {
+    /// Use the newest backups taken at or before this time, instead of the newest of all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<Time>,
+}
+
+/// Writer of all sections: the DR plan controller. Admission of a verb creates `run`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DrPlanStatus {
+    /// Derived from the other fields.
+    #[serde(default)]
+    pub state: DrPlanState,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readiness: Option<DrReadiness>,
+    /// The test or failover in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<DrRun>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_test: Option<DrRun>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failover: Option<DrRun>,
+    /// The last run in which every VM was restored and came up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rto: Option<MeasuredRto>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DrPlanState {
+    /// The repository has not been scanned yet.
+    #[default]
+    Pending,
+    Ready,
+    /// A VM has no backup, the RPO target is missed, or the repository cannot be read.
+    AtRisk,
+    Testing,
+    FailingOver,
+    FailedOver,
+    /// The last test or failover failed.
+    Failed,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DrReadiness {
+    /// The generation of the spec at the start of the last scan.
+    pub generation: u64,
+    /// When the last finished scan started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scanned: Option<Time>,
+    /// The task of the scan in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scan_task: Option<Uuid>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scan_error: Option<String>,
+    pub vms: Vec<RecoveryPoint>,
+    /// The oldest of the VMs' newest backups; its age is the current RPO. Absent while a VM has no
+    /// backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_point: Option<Time>,
+    pub rpo_missed: bool,
+}
+
+impl DrReadiness {
+    /// Why a failover would be incomplete or lose too much data.
+    pub fn problem(&self) -> Option<String> {
+        if let Some(error) = &self.scan_error {
+            return Some(format!("the last scan failed: {error}"));
+        }
+        let oldest = self.vms.iter().min_by_key(|point| point.taken)?;
+        match oldest.taken {
+            None => Some(format!("VM \"{}\" has no backup in the repository", oldest.vm)),
+            Some(_) if self.rpo_missed => {
+                Some(format!("the newest backup of VM \"{}\" misses the RPO target", oldest.vm))
+            }
+            Some(_) => None,
+        }
+    }
+}
+
+/// A VM's newest undamaged backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecoveryPoint {
+    pub vm: Name,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Name>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taken: Option<Time>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DrMode {
+    Test,
+    Failover,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DrRun {
+    pub mode: DrMode,
+    pub task: Uuid,
+    pub started: Time,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<Time>,
+    /// When the last VM came up or failed. A test deletes its VMs afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished: Option<Time>,
+    /// In start order.
+    pub vms: Vec<DrRunVm>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DrRunVm {
+    pub name: Name,
+    pub order: u32,
+    pub state: DrVmState,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Name>,
+    /// The instant of the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taken: Option<Time>,
+    /// The name and uid of the restored VM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_as: Option<Name>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<Uuid>,
+    /// The boot test that watches the guest, and its task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_test: Option<Name>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<Uuid>,
+    /// From the start of the run until the guest was up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub up_after_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DrVmState {
+    Waiting,
+    Starting,
+    Up,
+    Failed,
+    /// An earlier failover of this plan restored the VM, so it is left as it is.
+    Kept,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MeasuredRto {
+    pub mode: DrMode,
+    pub measured: Time,
+    /// From the request until the last guest was up.
+    pub duration_ms: u64,
+}
+
+/// Why a controller restores a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestorePurpose {
+    /// A temporary VM that must not affect anything else.
+    Test,
+    Failover,
+}

@@ -1,0 +1,273 @@
+//! Backup policies: scheduled backups of the VMs with certain labels, and their replication,
+//! verification and retention.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use super::retention::BackupRetention;
+use super::schedule::BackupSchedule;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    VerbResponse, Visibility, WriteCheck,
+};
+use crate::meta::{Kind, Meta, Scope};
+use crate::name::Name;
+use crate::units::{Bytes, Seconds, Time};
+
+/// The label that names a backup's policy. A backup without it never expires.
+pub const LABEL: &str = "novacron/backup-policy";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BackupPolicy;
+
+impl Kind for BackupPolicy {
+    const KIND: &'static str = "backup-policy";
+    const PLURAL: &'static str = "backup-policies";
+    const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::BackupPolicy,
+        display_name: "backup policy",
+        allows: Allows::ALL,
+        verbs: VERBS,
+        rbac: Rbac::of(Area::Workloads),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Blocks,
+        agent: AgentWork::None,
+    };
+    type Spec = BackupPolicySpec;
+    type Status = BackupPolicyStatus;
+
+    fn summarize(_meta: &Meta, spec: &BackupPolicySpec, status: &mut BackupPolicyStatus) {
+        let overdue = status.vms().iter().filter(|vm| vm.overdue).count();
+        let error = status.last_run.as_ref().and_then(|run| run.errors.first().cloned());
+        (status.state, status.reason) = if status.run.is_some() {
+            (BackupPolicyState::Running, None)
+        } else if spec.paused {
+            (BackupPolicyState::Paused, None)
+        } else if overdue > 0 {
+            let reason = format!("{overdue} of {} VMs are overdue", status.vms().len());
+            (BackupPolicyState::Overdue, error.or(Some(reason)))
+        } else if error.is_some() {
+            (BackupPolicyState::Failed, error)
+        } else {
+            let is_empty = status.coverage.as_ref().is_some_and(|it| it.vms.is_empty());
+            (BackupPolicyState::Scheduled, is_empty.then(|| "it selects no VM".to_owned()))
+        };
+    }
+}
+
+const VERBS: &[Verb] = &[Verb::new("run", "Runs the policy now.", None, VerbResponse::Task)];
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupPolicySpec {
+    /// Selects the VMs that have all these labels; all VMs of the project if empty.
+    #[serde(default)]
+    pub selector: BTreeMap<String, String>,
+    pub repository: Name,
+    /// The backup key. The key `default` is generated on first use.
+    #[serde(default = "super::key::default_name")]
+    pub key: Name,
+    #[serde(default)]
+    pub schedule: BackupSchedule,
+    /// Applies to each VM in each of the two repositories.
+    #[serde(default)]
+    pub keep: BackupRetention,
+    /// A second repository that receives a copy of each backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicate_to: Option<Name>,
+    /// Bytes per second for all concurrent backups together, and for replication and scrub.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bytes>,
+    /// No backup starts while the data under `key` takes this much space in `repository`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<Bytes>,
+    /// The number of VMs that are backed up at once.
+    #[serde(default = "default_parallel")]
+    #[schema(minimum = 1, maximum = 32)]
+    pub parallel: u32,
+    /// A VM is overdue if it has no new backup this long after a run was due. Defaults to 4 hours.
+    #[serde(default = "default_overdue_after")]
+    pub overdue_after: Seconds,
+    /// Read all data back after a run.
+    #[serde(default = "enabled")]
+    pub scrub: bool,
+    /// The time between scrubs. Defaults to 7 days.
+    #[serde(default = "default_scrub_interval")]
+    pub scrub_interval: Seconds,
+    /// Boot each new backup without a network.
+    #[serde(default = "enabled")]
+    pub boot_test: bool,
+    /// The time between boot tests of one VM. By default, every backup is tested.
+    #[serde(default)]
+    pub boot_test_interval: Seconds,
+    /// How long a guest may take to boot. Defaults to 5 minutes.
+    #[serde(default = "super::boot_test::default_timeout")]
+    pub boot_timeout: Seconds,
+    /// Suspends scheduled runs.
+    #[serde(default)]
+    pub paused: bool,
+}
+
+fn default_parallel() -> u32 {
+    2
+}
+
+fn default_overdue_after() -> Seconds {
+    Seconds(4 * 3600)
+}
+
+fn default_scrub_interval() -> Seconds {
+    Seconds(7 * 24 * 3600)
+}
+
+fn enabled() -> bool {
+    true
+}
+
+/// Writer of all sections: the policy controller. Admission of `run` creates `run`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupPolicyStatus {
+    /// Derived from the other fields.
+    #[serde(default)]
+    pub state: BackupPolicyState,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coverage: Option<PolicyCoverage>,
+    /// The run in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<PolicyRun>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_run: Option<PolicyRun>,
+    #[serde(default)]
+    pub maintenance: PolicyMaintenance,
+}
+
+impl BackupPolicyStatus {
+    /// The VMs that the policy selects.
+    pub fn vms(&self) -> &[CoveredVm] {
+        self.coverage.as_ref().map_or(&[][..], |coverage| coverage.vms.as_slice())
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupPolicyState {
+    #[default]
+    Scheduled,
+    Running,
+    Paused,
+    /// A step of the last run failed.
+    Failed,
+    Overdue,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyCoverage {
+    /// The generation of the spec that `next` follows from.
+    pub generation: u64,
+    /// When the next run is due. Absent while the policy is paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<Time>,
+    /// The selected VMs. Changes of labels appear within a minute.
+    pub vms: Vec<CoveredVm>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CoveredVm {
+    pub name: Name,
+    pub uid: Uuid,
+    /// Runs that were due before this time do not make the VM overdue.
+    pub since: Time,
+    /// The instant of the newest undamaged backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_backup: Option<Time>,
+    /// The same in the second repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_replica: Option<Time>,
+    /// When the policy last started a boot test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_boot_test: Option<Time>,
+    pub overdue: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyMaintenance {
+    /// When the last scrub without a finding started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scrubbed: Option<Time>,
+    /// The same for the second repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_scrubbed: Option<Time>,
+    /// The space that counts against `quota`: measured by each prune, plus later backups.
+    #[serde(default)]
+    pub usage: Bytes,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyRun {
+    /// The task of a run that a user requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<Uuid>,
+    pub started: Time,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished: Option<Time>,
+    pub step: PolicyStep,
+    pub step_started: Time,
+    /// The task of the job or boot test that the step waits for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step_task: Option<Uuid>,
+    pub vms: Vec<PolicyRunVm>,
+    /// The first 20 failures.
+    #[serde(default)]
+    pub errors: Vec<String>,
+}
+
+/// The steps of a run, in order. A failed step does not stop the later ones.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PolicyStep {
+    /// Measures the usage again if it has reached the quota.
+    #[default]
+    CheckQuota,
+    BackUp,
+    Replicate,
+    Scrub,
+    ScrubReplica,
+    BootTest,
+    Expire,
+    Prune,
+    PruneReplica,
+    Done,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyRunVm {
+    pub name: Name,
+    pub state: PolicyVmState,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Name>,
+    /// The task of the running backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<Uuid>,
+    pub attempts: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_at: Option<Time>,
+    /// Why the last attempt failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PolicyVmState {
+    Pending,
+    Running,
+    Succeeded,
+    Failed,
+}

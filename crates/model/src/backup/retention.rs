@@ -1,0 +1,136 @@
+//! Which backups of one VM a policy keeps.
+
+use std::collections::BTreeSet;
+
+use jiff::Zoned;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::schedule::{BackupSchedule, zoned};
+use crate::error::{Error, Result};
+use crate::units::Time;
+
+const KEEP_MAX: u32 = 1000;
+
+/// Each rule keeps the newest backup of that many periods, counting only periods that have a
+/// backup. A backup is kept if any rule keeps it. Without any rule, all backups are kept.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupRetention {
+    /// The newest backups, whatever their period.
+    #[serde(default)]
+    #[schema(maximum = 1000)]
+    pub last: u32,
+    #[serde(default)]
+    #[schema(maximum = 1000)]
+    pub hourly: u32,
+    #[serde(default)]
+    #[schema(maximum = 1000)]
+    pub daily: u32,
+    /// Weeks start on Monday.
+    #[serde(default)]
+    #[schema(maximum = 1000)]
+    pub weekly: u32,
+    #[serde(default)]
+    #[schema(maximum = 1000)]
+    pub monthly: u32,
+    #[serde(default)]
+    #[schema(maximum = 1000)]
+    pub yearly: u32,
+}
+
+impl BackupRetention {
+    /// Each rule's name and count, and the `strftime` format that identifies its periods.
+    pub fn rules(&self) -> [(&'static str, u32, &'static str); 6] {
+        [
+            ("last", self.last, "%F %T%.f %z"),
+            ("hourly", self.hourly, "%F %H %z"),
+            ("daily", self.daily, "%F"),
+            ("weekly", self.weekly, "%G %V"),
+            ("monthly", self.monthly, "%Y %m"),
+            ("yearly", self.yearly, "%Y"),
+        ]
+    }
+
+    pub fn check(&self) -> Result<()> {
+        let Some((name, ..)) = self.rules().into_iter().find(|rule| rule.1 > KEEP_MAX) else {
+            return Ok(());
+        };
+        let message = format!("a retention rule keeps at most {KEEP_MAX} backups");
+        Err(Error::invalid(format!("spec.keep.{name}"), message))
+    }
+
+    /// The times to keep among those of one VM's backups. A time after `now` comes from a wrong
+    /// clock: it is kept, and does not displace a real backup.
+    pub fn select(
+        &self,
+        schedule: &BackupSchedule,
+        times: &BTreeSet<Time>,
+        now: Time,
+    ) -> Result<BTreeSet<Time>> {
+        if *self == Self::default() {
+            return Ok(times.clone());
+        }
+        let zone = schedule.zone()?;
+        let mut kept: BTreeSet<Time> = times.iter().copied().filter(|time| *time > now).collect();
+        let past: Vec<(Time, Zoned)> =
+            times.range(..=now).rev().map(|time| (*time, zoned(*time, &zone))).collect();
+        for (_, count, format) in self.rules() {
+            let mut periods = BTreeSet::new();
+            let newest =
+                past.iter().filter(|(_, local)| periods.insert(local.strftime(format).to_string()));
+            kept.extend(newest.take(count as usize).map(|(time, _)| *time));
+        }
+        Ok(kept)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: i64 = 86_400_000;
+
+    fn time(text: &str) -> Time {
+        text.parse().unwrap()
+    }
+
+    fn days(times: &BTreeSet<Time>) -> Vec<String> {
+        times.iter().map(|time| time.to_string()[..10].to_owned()).collect()
+    }
+
+    #[test]
+    fn pruning_every_day_keeps_the_same_as_pruning_once() {
+        let keep = BackupRetention { daily: 3, weekly: 3, monthly: 3, ..Default::default() };
+        let (schedule, start) = (BackupSchedule::default(), time("2026-10-01T02:00:00Z"));
+        let (mut all, mut kept) = (BTreeSet::new(), BTreeSet::new());
+        for day in 0..97 {
+            let now = Time(start.0 + day * DAY);
+            all.insert(now);
+            kept.insert(now);
+            kept = keep.select(&schedule, &kept, now).unwrap();
+            assert_eq!(kept, keep.select(&schedule, &all, now).unwrap());
+        }
+        // The ISO week 2026-53 ends on January 3.
+        let expected =
+            ["2026-11-30", "2026-12-27", "2026-12-31", "2027-01-03", "2027-01-04", "2027-01-05"];
+        assert_eq!(days(&kept), expected);
+    }
+
+    #[test]
+    fn days_are_those_of_the_time_zone() {
+        let keep = BackupRetention { daily: 5, ..Default::default() };
+        let times = ["2026-01-01T14:00:00Z", "2026-01-01T16:00:00Z"].map(time).into();
+        let tokyo = BackupSchedule { time_zone: "Asia/Tokyo".into(), ..Default::default() };
+        let now = time("2026-02-01T00:00:00Z");
+        assert_eq!(keep.select(&tokyo, &times, now).unwrap().len(), 2);
+        assert_eq!(keep.select(&BackupSchedule::default(), &times, now).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn neither_a_long_outage_nor_a_wrong_clock_expires_the_last_backups() {
+        let keep = BackupRetention { daily: 2, ..Default::default() };
+        let times = ["2020-01-01T00:00:00Z", "2020-01-02T00:00:00Z", "2099-01-01T00:00:00Z"];
+        let (times, now) = (times.map(time).into(), time("2026-01-01T00:00:00Z"));
+        assert_eq!(keep.select(&BackupSchedule::default(), &times, now).unwrap(), times);
+    }
+}
