@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::cluster::membership::{server, token};
 use crate::support::daemon::{Daemon, eventually};
 
 fn running_guest() -> Daemon {
@@ -78,8 +79,31 @@ fn the_clock_is_set_after_a_pause() {
     daemon.run(&["pause", "web"]);
     std::thread::sleep(Duration::from_secs(6));
     daemon.run(&["resume", "web"]);
+    wait_for_correct_clock(&daemon);
+}
+
+fn wait_for_correct_clock(daemon: &Daemon) {
     eventually("the guest's clock", || {
         let before = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
         daemon.sh("web", "date +%s").trim().parse::<u64>().unwrap() + 1 >= before
     });
+}
+
+#[test]
+fn a_guest_that_migrated_to_a_worker_has_the_correct_time_and_streams_through_a_voter() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut voter = server(dir.path(), "voter", &[]);
+    voter.up();
+    voter.import_micro();
+    voter.run(&["launch", "micro", "web", "--cpus", "1", "--memory", "256MiB"]);
+    let join = token(&voter, &["--role", "worker"]);
+    let mut worker = server(dir.path(), "worker", &["--join", &join]);
+    worker.up();
+    voter.sh("web", "date -s '2020-01-01 00:00:00'");
+    voter.run(&["migrate", "web", "--to", "worker"]);
+    wait_for_correct_clock(&voter);
+
+    let mut count = spawn(&voter, "5m", "wc -c");
+    count.stdin.take().unwrap().write_all(&vec![7; 2_500_000]).unwrap();
+    assert_eq!(count.wait_with_output().unwrap().stdout, b"2500000\n");
 }
