@@ -6,6 +6,7 @@
 //! image sources) use the scalar `JSON`; 64-bit integers use the scalar `Long`.
 
 mod account;
+mod autoscaling;
 mod history;
 mod inputs;
 mod keys;

@@ -12,6 +12,7 @@
 pub mod audit;
 pub mod auth;
 pub mod authz;
+mod autoscaling;
 mod backup_keys;
 pub mod cluster;
 pub mod config;

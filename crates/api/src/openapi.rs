@@ -3,6 +3,7 @@
 //! [`schemas`] builds the components and [`paths`] the operations common to all kinds. [`guest`],
 //! [`metrics`], [`history`], [`placement`], [`sessions`] and [`rest`] add the others.
 
+mod autoscaling;
 mod guest;
 pub(crate) mod history;
 mod metrics;
@@ -28,6 +29,7 @@ pub fn document() -> Value {
     metrics::add(&mut all);
     history::add(&mut all);
     placement::add(&mut all);
+    autoscaling::add(&mut all);
     rest::add(&mut all);
     sessions::add(&mut all);
     json!({

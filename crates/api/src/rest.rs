@@ -47,6 +47,10 @@ pub fn routes() -> Router<Arc<Api>> {
         .route("/v1/nodes/{name}/what-if-down", get(placement::node_down))
         .route("/v1/nodes/{name}/what-if-drained", get(placement::drained))
         .route("/v1/watch", get(watch::watch))
+        .route(
+            "/v1/projects/{project}/scaling-simulations",
+            post(crate::autoscaling::post_simulation),
+        )
         .route("/v1/cluster", get(system::cluster))
         .route("/v1/cluster/activate", post(version::activate))
         .route("/v1/cluster/balance", get(placement::balance).post(placement::apply_balance))

@@ -46,6 +46,7 @@ impl Row {
         claim: Option<Claim>,
     ) -> problem::ApiResult<Written> {
         visibility::authorize_create(api, caller, self, &body)?;
+        crate::autoscaling::check_queries(api, self.id, &body)?;
         match self.id {
             KindId::Token => tokens::create(api, caller, body, claim).await,
             KindId::JoinToken => join_tokens::create_token(api, caller, body, claim).await,
@@ -71,6 +72,7 @@ impl Row {
         if_match: &IfMatch,
     ) -> problem::ApiResult<Written> {
         visibility::authorize_object(api, caller, self, "update", target)?;
+        crate::autoscaling::check_queries(api, self.id, patch)?;
         self.ops.patch(api, caller, target, patch, if_match).await
     }
 

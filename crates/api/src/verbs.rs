@@ -95,6 +95,7 @@ enum VerbCommand {
     RunBackupPolicy,
     RunDrPlan(DrMode, DrRequest),
     UnlockUser,
+    RetryScalingGroup,
     CancelTask,
 }
 
@@ -136,6 +137,7 @@ impl VerbCommand {
             (Member::KIND, "demote") => Ok(Self::Member(member::demote)),
             (User::KIND, "reset-password") => Ok(Self::ResetPassword(body::strict(body)?)),
             (User::KIND, "unlock") => Ok(Self::UnlockUser),
+            (novacron_model::ScalingGroup::KIND, "retry") => Ok(Self::RetryScalingGroup),
             (Backup::KIND, "restore") => Ok(Self::RestoreBackup(body::strict(body)?)),
             (Backup::KIND, "attach") => Ok(Self::AttachBackup(body::strict(body)?)),
             (BackupKey::KIND, "export") => Ok(Self::ExportBackupKey),
@@ -173,6 +175,10 @@ impl VerbCommand {
                 Ok(verb(request, &member)?)
             }
             Self::Rename(kind, new) => Ok(rename::rename(request, *kind, name, new)?),
+            Self::RetryScalingGroup => {
+                let group = object::expect(request.state, scope, name)?;
+                Ok(novacron_control::autoscaling::group::retry(request, &group)?)
+            }
             Self::UnlockUser => {
                 let user = object::expect::<User>(request.state, None, name)?;
                 Ok(user::account::unlock(request, &user)?)

@@ -15,6 +15,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 mod aliases;
 mod apply;
 mod args;
+mod autoscaling;
 mod backup;
 mod client;
 mod cluster;
@@ -100,6 +101,12 @@ pub enum Command {
     /// Manage affinity and anti-affinity placement groups
     #[command(subcommand)]
     Group(verbs::RenamableCommand<novacron_model::Group>),
+    /// Manage versioned VM templates for scaling groups
+    #[command(subcommand)]
+    Template(StandardCommand<novacron_model::Template>),
+    /// Manage scaling groups, which add and remove VMs as the load changes
+    #[command(subcommand)]
+    ScalingGroup(autoscaling::group::ScalingGroupCommand),
     /// Manage performance profiles
     #[command(subcommand)]
     Profile(verbs::StandardCommand<novacron_model::Profile>),
@@ -240,6 +247,8 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Network(command) => command.run(&session).await,
         Command::Lb(command) => Box::pin(command.run(&session)).await,
         Command::Group(command) => command.run(&session).await,
+        Command::Template(command) => command.run(&session).await,
+        Command::ScalingGroup(command) => command.run(&session).await,
         Command::Profile(command) => command.run(&session).await,
         Command::DeviceClass(command) => command.run(&session).await,
         Command::Snapshot(command) => storage::snapshot::run(&session, command).await,

@@ -1,6 +1,7 @@
 //! The control plane's rules for each resource kind, and the registry that finds them by
 //! [`KindId`]. See `docs/adding-a-resource.md`.
 
+mod autoscaling;
 mod backup;
 mod backup_automation;
 mod cluster;
@@ -34,6 +35,8 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::Network => V::visit::<model::Network>(),
         KindId::Snapshot => V::visit::<model::Snapshot>(),
         KindId::Group => V::visit::<model::Group>(),
+        KindId::Template => V::visit::<model::Template>(),
+        KindId::ScalingGroup => V::visit::<model::ScalingGroup>(),
         KindId::LoadBalancer => V::visit::<model::LoadBalancer>(),
         KindId::Task => V::visit::<model::Task>(),
         KindId::Node => V::visit::<model::Node>(),

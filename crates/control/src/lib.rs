@@ -53,6 +53,7 @@
 //!   deletion once the VM is cleaned up.
 
 pub mod admission;
+pub mod autoscaling;
 pub mod backup;
 pub mod cluster;
 pub mod compute;

@@ -7,5 +7,6 @@ pub mod pool;
 pub mod snapshot;
 pub(crate) mod storage_placement;
 pub(crate) mod unused_volume;
+pub(crate) mod vm_image;
 pub mod volume;
 pub(crate) mod volume_copy;

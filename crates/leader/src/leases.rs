@@ -49,6 +49,11 @@ impl Leases {
         Arc::new(Self { node_name, clocks, table: Mutex::default() })
     }
 
+    /// The wall clock of this member.
+    pub fn clock(&self) -> Arc<dyn Clock> {
+        self.clocks.clone()
+    }
+
     /// Renews this node's lease. If another member is the leader, `call_leader` calls
     /// [`Leases::handle_renewal`] on that member.
     pub async fn renew<F: Future<Output = Option<LeaseResponse>>>(

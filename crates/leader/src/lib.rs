@@ -10,12 +10,14 @@
 //! The `control` crate makes the decisions. Clocks and the transport to the leader are injected, so
 //! the daemon and simulated clusters run the same code.
 
+mod autoscaler;
 pub mod control_loop;
 mod leases;
 mod membership;
 mod meters;
 mod term;
 
+pub use autoscaler::Autoscaler;
 pub use leases::{Clocks, LeaseResponse, Leases};
 pub use membership::accepts_raft_from;
 pub use term::lead;

@@ -43,6 +43,8 @@ pub enum KindId {
     BackupPolicy,
     BootTest,
     DrPlan,
+    Template,
+    ScalingGroup,
 }
 
 impl KindId {
@@ -77,6 +79,8 @@ impl KindId {
         Self::BackupPolicy,
         Self::BootTest,
         Self::DrPlan,
+        Self::Template,
+        Self::ScalingGroup,
     ];
 
     pub const fn info(self) -> &'static KindInfo {
@@ -89,6 +93,8 @@ impl KindId {
             Self::Network => &const { KindInfo::of::<crate::Network>() },
             Self::Snapshot => &const { KindInfo::of::<crate::Snapshot>() },
             Self::Group => &const { KindInfo::of::<crate::Group>() },
+            Self::Template => &const { KindInfo::of::<crate::Template>() },
+            Self::ScalingGroup => &const { KindInfo::of::<crate::ScalingGroup>() },
             Self::LoadBalancer => &const { KindInfo::of::<crate::LoadBalancer>() },
             Self::Task => &const { KindInfo::of::<crate::Task>() },
             Self::Node => &const { KindInfo::of::<crate::Node>() },

@@ -5,6 +5,7 @@
 //! also its stored form (but for [`Secret`]), so a change to any type is a change to stored data:
 //! fields may be added with a default, never renamed or given a new meaning.
 
+pub mod autoscaling;
 pub mod backup;
 pub mod cluster;
 pub mod compute;
@@ -27,6 +28,8 @@ pub mod text;
 pub mod units;
 pub mod yaml;
 
+pub use autoscaling::group::ScalingGroup;
+pub use autoscaling::template::Template;
 pub use backup::Backup;
 pub use backup::boot_test::BootTest;
 pub use backup::dr_plan::DrPlan;

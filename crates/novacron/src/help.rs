@@ -16,6 +16,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("VM", "vm launch create clone list show set edit rename revert delete export import"),
     ("VM lifecycle", "start stop restart reset pause resume migrate"),
     ("Guest access", "console screen exec ssh file"),
+    ("Auto-scaling", "template scaling-group"),
     ("Storage", "volume image snapshot pool"),
     ("Backup", "backup repository dr"),
     ("Network", "network lb"),
@@ -59,6 +60,12 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("snapshot create", &["web before-upgrade"]),
+    ("template create", &["web-v1 --from web"]),
+    (
+        "scaling-group create",
+        &["web --template web-v1 --min 2 --max 20 --target cpu=60% --predictive --lb shop"],
+    ),
+    ("scaling-group simulate", &["--series load.csv --target requests=200 --predictive"]),
     (
         "repository create",
         &[

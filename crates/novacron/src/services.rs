@@ -1,5 +1,6 @@
 //! The list of node services. To add one, write a module in `services/` and list it here.
 
+mod autoscaler;
 mod backup_metrics;
 mod check_in;
 mod history;
@@ -38,6 +39,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::StoreOpen, removal::worker_monitor),
     (Stage::StoreOpen, check_in::replica_service),
     (Stage::Synced, leader::service),
+    (Stage::Synced, autoscaler::service),
     (Stage::Synced, removal::replica_monitor),
     (Stage::Synced, check_in::announcement_service),
     (Stage::AgentsStarted, history::sync_service),

@@ -23,6 +23,8 @@ pub const PROFILES: u32 = 4;
 pub const LOAD_BALANCERS: u32 = 4;
 /// Added VMs with CPU, memory and NIC hot-plug.
 pub const HOTPLUG: u32 = 4;
+/// Added templates, images that are copied from a VM, and scaling groups.
+pub const SCALING_GROUPS: u32 = 4;
 /// Added device classes, and VMs with host devices.
 pub const HOST_DEVICES: u32 = 4;
 /// Added the replicated copy of UEFI variables and TPM state.

@@ -81,8 +81,11 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
             let source = Source::Catalogue(name.clone());
             import(node, slot, pool.as_ref(), &image, Some(source)).await
         }
+        ImageSource::Vm(_) if content.is_none() => {
+            import(node, slot, pool.as_ref(), &image, None).await
+        }
         ImageSource::Upload {} => pool.require_images()?.drop_stale(image.meta.uid).await,
-        ImageSource::Url(_) | ImageSource::Catalogue(_) => Ok(()),
+        ImageSource::Url(_) | ImageSource::Catalogue(_) | ImageSource::Vm(_) => Ok(()),
     }
 }
 
@@ -169,6 +172,12 @@ async fn fetch_source(
     source: Option<Source>,
 ) -> Result<ImageContent> {
     let uid = image.meta.uid;
+    let source = match &image.spec.source {
+        ImageSource::Vm(copy) if !pool.require_images()?.arrived(uid).await? => {
+            Some(crate::storage::export::vm::as_image_source(node, image, copy).await?)
+        }
+        _ => source,
+    };
     if let Some(source) = source {
         pool.require_images()?.receive(&image_request(image), source, progress(node, uid)).await?;
     }

@@ -63,6 +63,8 @@ const EXTRA_CHECKS: &[ExtraCheck] = &[
     ("GET /v1/projects/{project}/usage", "usage", InProject, "history:read"),
     ("GET /v1/usage", "-", System, "history:read"),
     ("-", "progress", InProject, "task:read"),
+    ("POST /v1/projects/{project}/scaling-simulations", "simulateScaling", InProject,
+        "scaling-group:read"),
     // The response reveals nodes and their free capacity.
     ("GET /v1/projects/{project}/vms/{name}/explain", "explainVm", System, "node:read"),
     ("GET /v1/node-metrics", "nodesMetrics", System, "node:read"),

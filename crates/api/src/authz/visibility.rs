@@ -153,7 +153,13 @@ impl Visibility {
             return Ok(object);
         }
         let mut value = object.value()?;
-        if let Some(cloud_init) = value.pointer_mut("/spec/cloud_init") {
+        // A template has its VM definition one level down.
+        let path = if value["spec"]["vm"].is_object() {
+            "/spec/vm/cloud_init"
+        } else {
+            "/spec/cloud_init"
+        };
+        if let Some(cloud_init) = value.pointer_mut(path) {
             for field in audit::SENSITIVE_FIELDS {
                 remove(cloud_init, field);
             }

@@ -17,7 +17,7 @@ use crate::resource::{self, Target, list};
 use crate::rest::{events, system};
 use crate::route_table::{self, Row};
 
-pub(super) fn root(_types: &Types) -> Object {
+pub(super) fn root(types: &Types) -> Object {
     let mut root = Object::new("Query");
     for row in route_table::rows() {
         root = root.field(get_field(row)).field(list_field(row));
@@ -31,6 +31,7 @@ pub(super) fn root(_types: &Types) -> Object {
         .field(cluster_field())
         .field(super::keys::status())
         .field(catalogue_field())
+        .field(super::autoscaling::simulate(types))
         .field(system_field())
         .field(session_field())
         .field(account::offer())

@@ -127,6 +127,8 @@ fn model(rows: &[Row]) -> Components {
     collect::<KeyStatus>(&mut found);
     collect::<System>(&mut found);
     collect::<Explanation>(&mut found);
+    collect::<novacron_model::autoscaling::simulation::ScalingSimulation>(&mut found);
+    collect::<novacron_model::autoscaling::simulation::ScalingSimulationRequest>(&mut found);
     collect::<PlacementDryRun>(&mut found);
     collect::<BalanceRequest>(&mut found);
     let converted = found.into_iter().map(|(name, schema)| {
@@ -360,6 +362,7 @@ pub(crate) fn reachable_from_requests(all: &Components, rows: &[Row]) -> BTreeSe
     let bodies = [
         "ExecRequest",
         "TicketRequest",
+        "ScalingSimulationRequest",
         "BalanceRequest",
         "SignIn",
         "BeginSignIn",

@@ -47,6 +47,7 @@ mod update;
 pub use attach::{attach, detach};
 pub(crate) use attach_backup::attach_backup;
 pub use clone::clone;
+pub(crate) use create::create_with_secrets;
 pub(crate) use from_backup::create_from_backup;
 pub use migrate::migrate;
 pub use power::{pause, reset, restart, restore, resume, start, stop};

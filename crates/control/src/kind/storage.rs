@@ -73,7 +73,10 @@ impl Controlled for Volume {
 impl Controlled for Image {
     const HOOKS: Hooks = Hooks {
         since: Since::FirstVersion,
-        planner: Some(|state, key, _, _| image::plan(state, key)),
+        planner: Some(|state, key, now, _| {
+            crate::storage::vm_image::plan(state, key, now)?
+                .map_or_else(|| image::plan(state, key), Ok)
+        }),
         related: Some(related_to_image),
         quota: QuotaUsage::One(QuotaResource::Images),
         tasks: Some(TaskHooks {

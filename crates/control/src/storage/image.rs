@@ -28,6 +28,10 @@ const OS_BYTES_MAX: usize = 128;
 
 impl Resource for Image {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        if matches!(draft.spec.source, ImageSource::Vm(_)) {
+            return Err(Error::invalid("spec.source.vm", "only a template copies a VM's disks")
+                .hint("use `novacron template create NAME --from VM`"));
+        }
         let mut txn = Txn::new();
         let (_, task) = import(request, &mut txn, draft)?;
         Ok(Admitted::task(txn, task))
@@ -108,7 +112,10 @@ pub(crate) fn require_unused(
 }
 
 fn rows(project: &ProjectRef, spec: &ImageSpec) -> Vec<Row> {
-    vec![project_row(project), row(index::POOL, &spec.pool)]
+    let mut rows = vec![project_row(project), row(index::POOL, &spec.pool)];
+    let snapshot = super::vm_image::snapshot_key(project.uid, spec);
+    rows.extend(snapshot.map(|snapshot_key| row(index::WAITS_ON, &snapshot_key)));
+    rows
 }
 
 /// Restarts a failed import under the same uid, which its users refer to. The failed import left no
@@ -180,7 +187,7 @@ fn check(spec: &ImageSpec) -> Result<()> {
             return Err(Error::invalid("spec.source.catalogue", message)
                 .hint("examples: debian/12, ubuntu/24.04"));
         }
-        ImageSource::Catalogue(_) | ImageSource::Upload {} => (),
+        ImageSource::Catalogue(_) | ImageSource::Upload {} | ImageSource::Vm(_) => (),
     }
     if spec.os.len() > OS_BYTES_MAX || spec.os.chars().any(char::is_control) {
         let message = format!("spec.os must be one line of at most {OS_BYTES_MAX} bytes");

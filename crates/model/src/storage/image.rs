@@ -81,6 +81,17 @@ pub enum ImageSource {
     Catalogue(String),
     /// A client uploads it: `PUT …/images/{name}/content`.
     Upload {},
+    /// The disks of a VM, copied for a template. Only the server sets it.
+    Vm(VmCopy),
+}
+
+/// The VM whose disks an image is copied from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VmCopy {
+    pub vm: Name,
+    /// A temporary snapshot, without the VM prefix; absent if the VM was stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Name>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

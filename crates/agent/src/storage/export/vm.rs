@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use novacron_driver::Boot;
-use novacron_model::compute::vm::{Cdrom, Disk, VmSpec};
-use novacron_model::storage::image::{ImageDisk, ImageMachine};
+use novacron_model::compute::vm::{Cdrom, Disk, Nic, VmSpec};
+use novacron_model::storage::image::{ImageDisk, ImageMachine, VmCopy};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{
     Error, Image, Kind, Name, Object, Result, Snapshot as VmSnapshot, Vm, Volume,
@@ -16,12 +16,36 @@ use uuid::Uuid;
 use super::{check_ready, hold_permit, permit, ready_snapshot, running, shutting_down, stage};
 use crate::compute::vm::{firmware, machine};
 use crate::node::{Node, object_key_of, project_of};
-use crate::storage::pool::Content;
+use crate::storage::pool::{Content, Source};
 
 pub(crate) async fn export(
     node: &Arc<Node>,
     vm: &Object<Vm>,
     snapshot: Option<&str>,
+) -> Result<Content> {
+    export_bundle(node, vm, snapshot, true).await
+}
+
+/// The bundle for a template's image. Many VMs start from it, so it has no UEFI variables, TPM
+/// state, cloud-init data or NICs.
+pub(crate) async fn as_image_source(
+    node: &Arc<Node>,
+    image: &Object<Image>,
+    copy: &VmCopy,
+) -> Result<Source> {
+    let state = node.store.snapshot();
+    let project = project_of(&object_key_of(&state, image)?)?;
+    let vm = object::expect::<Vm>(&state, Some(project), copy.vm.as_str())?;
+    let snapshot = copy.snapshot.as_ref().map(Name::as_str);
+    let Content { size, bytes } = export_bundle(node, &vm, snapshot, false).await?;
+    Ok(Source::Upload { length: Some(size.0), content: bytes })
+}
+
+async fn export_bundle(
+    node: &Arc<Node>,
+    vm: &Object<Vm>,
+    snapshot: Option<&str>,
+    with_identity: bool,
 ) -> Result<Content> {
     let state = node.store.snapshot();
     let key = object_key_of(&state, vm)?;
@@ -33,7 +57,7 @@ pub(crate) async fn export(
         // It may have been started, changed or deleted meanwhile.
         let state = node.store.snapshot();
         let vm = reread(&state, &key, vm)?;
-        let exporter = ExportContext { node, state: &state, key: &key, vm: &vm };
+        let exporter = ExportContext { node, state: &state, key: &key, vm: &vm, with_identity };
         exporter.export(&uids, snapshot).await.map(|content| hold_permit(permit, content))
     };
     tokio::select! {
@@ -48,6 +72,8 @@ struct ExportContext<'a> {
     state: &'a Snapshot,
     key: &'a Key,
     vm: &'a Object<Vm>,
+    /// Include what distinguishes this VM from others with the same disks.
+    with_identity: bool,
 }
 
 impl ExportContext<'_> {
@@ -81,10 +107,15 @@ impl ExportContext<'_> {
             None => None,
         };
         let os = image.map(|image| image.spec.os).unwrap_or_default();
-        let machine = machine_of(self.vm, &included)?;
+        let mut machine = machine_of(self.vm, &included)?;
         let firmware =
             firmware::for_export(self.node, self.state, self.key, self.vm, snapshot.as_ref());
-        let firmware = firmware.await?;
+        let firmware = if self.with_identity {
+            firmware.await?
+        } else {
+            (machine.cloud_init, machine.nics) = (None, vec![Nic::default()]);
+            None
+        };
         let Part { size, bytes } = pack::pack(Packing { os, machine, kernel, firmware, disks })?;
         Ok(Content { size, bytes })
     }

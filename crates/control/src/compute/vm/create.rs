@@ -1,6 +1,6 @@
 //! Creation of a VM: its volumes, its attachments and its task, all in one transaction.
 
-use novacron_model::compute::vm::{Nic, Run, VmSpec, VmStatus};
+use novacron_model::compute::vm::{CloudInit, Nic, Run, VmSpec, VmStatus};
 use novacron_model::request::Draft;
 use novacron_model::task::Action;
 use novacron_model::{Error, Image, Object, Result, Vm, Volume, key};
@@ -14,6 +14,15 @@ use crate::storage::{catalogue, volume, volume_copy};
 use crate::{reference, task};
 
 pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
+    create_with_secrets(request, draft, &CloudInit::default())
+}
+
+/// Creates a VM whose draft may repeat the encrypted password in `secrets`, as from a template.
+pub(crate) fn create_with_secrets(
+    request: &mut Request<'_>,
+    draft: Draft<Vm>,
+    secrets: &CloudInit,
+) -> Result<Admitted> {
     let project = request.project_ref()?;
     let mut txn = Txn::new();
     let mut spec = draft.spec;
@@ -30,7 +39,7 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
         spec.cloud_init.get_or_insert_default();
     }
     if let Some(cloud_init) = &mut spec.cloud_init {
-        check::cloud_init(request, cloud_init, None)?;
+        check::cloud_init(request, cloud_init, Some(secrets))?;
     }
     let image = resolve_image(request, &mut txn, &project, &mut spec)?;
     if let Some(image) = &image {

@@ -1,0 +1,73 @@
+//! The parts of auto-scaling that admission cannot do: checking PromQL, and simulating a policy.
+
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use novacron_control::autoscaling::replay;
+use novacron_ml::Sample;
+use novacron_ml::demand::DemandPredictor;
+use novacron_model::autoscaling::simulation::{ScalingSimulation, ScalingSimulationRequest};
+use novacron_model::monitoring::query::ResultType;
+use novacron_model::{Code, Error, KindId, Seconds, Time};
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+use crate::problem::ApiResult;
+use crate::resource::{self, body};
+use crate::rest::context::RequestContext;
+use crate::rest::payload::Payload;
+use crate::state::Api;
+
+/// A simulation can use a core for several seconds, so they run one at a time.
+static SIMULATIONS: Semaphore = Semaphore::const_new(1);
+
+/// Rejects a draft or patch of a scaling group with an invalid query.
+pub fn check_queries(api: &Api, kind: KindId, body: &Value) -> ApiResult<()> {
+    if kind != KindId::ScalingGroup {
+        return Ok(());
+    }
+    for list in ["targets", "steps"] {
+        let rules = body["spec"]["policy"][list].as_array().into_iter().flatten();
+        for (position, rule) in rules.enumerate() {
+            let Some(query) = rule["query"].as_str() else { continue };
+            let field = format!("spec.policy.{list}[{position}].query");
+            match api.config.metrics.validate(query) {
+                Ok(ResultType::Matrix | ResultType::String) => {
+                    let message = "the query must return a scalar or an instant vector";
+                    return Err(Error::invalid(field, message).into());
+                }
+                Err(error) if error.code == Code::Invalid => return Err(error.at(field).into()),
+                _ => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+pub async fn post_simulation(call: RequestContext, body: Payload) -> ApiResult<Response> {
+    call.params(&[])?;
+    call.accepts("application/json")?;
+    Ok(Json(simulate(&call.api, call.project(), body.or_empty()).await?).into_response())
+}
+
+pub async fn simulate(
+    api: &Api,
+    project: Option<&str>,
+    body: Value,
+) -> ApiResult<ScalingSimulation> {
+    resource::scope_uid(&api.store.snapshot(), project)?;
+    let request: ScalingSimulationRequest = body::strict(body)?;
+    replay::check_request(&request)?;
+    let permit = SIMULATIONS.acquire().await.map_err(|error| Error::internal(error.to_string()))?;
+    let simulation = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        let millis = |seconds: Seconds| Time(0).plus(seconds).0;
+        let step = millis(request.step);
+        // A value is seen at its end, and a new member serves from the start of a later one.
+        let lead = step + millis(Seconds(request.startup.0.next_multiple_of(request.step.0)));
+        let mut predictor = DemandPredictor::new(step, request.policy.season.map(millis));
+        let mut predict = |time: Time, load| predictor.observe(Sample::new(time.0, load), lead);
+        replay::simulate(&request, &mut predict)
+    });
+    let failed = |error| Error::internal(format!("the simulation failed: {error}"));
+    Ok(simulation.await.map_err(failed)??)
+}

@@ -1,0 +1,8 @@
+//! Commands for templates and scaling groups.
+
+mod flags;
+pub mod group;
+mod rules;
+mod series;
+mod simulate;
+pub mod template;

@@ -1,0 +1,162 @@
+//! Reads a load series from CSV, or from the JSON output of a range query.
+
+use novacron_model::autoscaling::simulation::VALUES_MAX;
+use novacron_model::monitoring::query::QueryResult;
+use novacron_model::text::excerpt;
+use novacron_model::{Seconds, Time};
+
+/// Values at regular times. `None` is a gap.
+#[derive(Debug, PartialEq)]
+pub struct Series {
+    pub start: Option<Time>,
+    pub step: Seconds,
+    pub values: Vec<Option<f64>>,
+}
+
+/// Headers of a first column that holds times.
+const TIME_HEADERS: [&str; 6] = ["time", "date", "minute", "second", "epoch", "unix"];
+
+pub fn parse(text: &str, column: Option<&str>, step: Option<Seconds>) -> Result<Series, String> {
+    if step == Some(Seconds(0)) {
+        return Err("the resolution must be at least 1 s".to_owned());
+    }
+    if text.trim_start().starts_with('{') {
+        return resample(from_json(text)?, step);
+    }
+    let lines = text.lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
+    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let mut rows: Vec<_> = lines.map(|(number, line)| (number, fields(line))).collect();
+    let (_, first) = rows.first().ok_or("the series is empty")?;
+    let is_data = |field: &&str| value(field).is_ok() || time(field).is_some();
+    let header = if first.iter().all(is_data) { Vec::new() } else { rows.remove(0).1 };
+    let (_, first) = rows.first().ok_or("the series has a header but no values")?;
+    let has_times = first.len() > 1
+        && header.first().is_none_or(|name| {
+            let name = name.to_ascii_lowercase();
+            TIME_HEADERS.iter().any(|it| name.contains(it)) || value(first[0]).is_err()
+        });
+    let position = match column {
+        None => usize::from(has_times),
+        Some(name) => (header.iter().position(|it| *it == name))
+            .or_else(|| name.parse::<usize>().ok()?.checked_sub(1))
+            .ok_or_else(|| format!("there is no column \"{}\"", excerpt(name)))?,
+    };
+    let (mut values, mut samples) = (Vec::new(), Vec::new());
+    for (number, row) in &rows {
+        let field =
+            row.get(position).ok_or_else(|| format!("line {number} has too few columns"))?;
+        let load = value(field).map_err(|problem| format!("line {number}: {problem}"))?;
+        if has_times {
+            let unreadable = || format!("line {number}: \"{}\" is not a time", excerpt(row[0]));
+            samples.push((time(row[0]).ok_or_else(unreadable)?, load));
+        } else {
+            values.push(load);
+        }
+    }
+    if has_times {
+        return resample(samples, step);
+    }
+    Ok(Series { start: None, step: step.unwrap_or(Seconds(60)), values })
+}
+
+fn from_json(text: &str) -> Result<Vec<(Time, Option<f64>)>, String> {
+    let result: QueryResult = serde_json::from_str(text)
+        .map_err(|error| format!("it is not the JSON output of a metrics query: {error}"))?;
+    let [series] = &result.series[..] else {
+        return Err(format!("it has {} series; sum them into one", result.series.len()));
+    };
+    Ok(series.points.iter().map(|it| (it.time, it.value.is_finite().then_some(it.value))).collect())
+}
+
+fn fields(line: &str) -> Vec<&str> {
+    let separator = [';', '\t', ','].into_iter().find(|it| line.contains(*it)).unwrap_or(' ');
+    let fields = line.split(separator).filter(|field| separator != ' ' || !field.is_empty());
+    fields.map(|field| field.trim().trim_matches('"')).collect()
+}
+
+/// An empty field and a value that is not finite are gaps.
+fn value(field: &str) -> Result<Option<f64>, String> {
+    if ["", "null", "na"].iter().any(|gap| field.eq_ignore_ascii_case(gap)) {
+        return Ok(None);
+    }
+    let number =
+        field.parse::<f64>().map_err(|_| format!("\"{}\" is not a number", excerpt(field)))?;
+    Ok(number.is_finite().then_some(number))
+}
+
+/// Unix seconds or milliseconds, or a date and time.
+fn time(field: &str) -> Option<Time> {
+    let whole = field.split_once('.').map_or(field, |(whole, _)| whole);
+    match whole.parse::<i64>() {
+        Ok(seconds @ 0..100_000_000_000) => Some(Time(seconds * 1000)),
+        Ok(millis @ 0..100_000_000_000_000) => Some(Time(millis)),
+        Err(_) if field.contains('-') => Time::parse_past(field, Time(0)).ok(),
+        _ => None,
+    }
+}
+
+/// Averages samples into steps. By default a step is the median time between them.
+fn resample(
+    mut samples: Vec<(Time, Option<f64>)>,
+    step: Option<Seconds>,
+) -> Result<Series, String> {
+    samples.sort_by_key(|(time, _)| *time);
+    let (Some((start, _)), Some((end, _))) = (samples.first(), samples.last()) else {
+        return Err("the series is empty".to_owned());
+    };
+    let mut gaps: Vec<u64> = samples.windows(2).map(|it| it[1].0.since(it[0].0)).collect();
+    gaps.retain(|gap| *gap > 0);
+    gaps.sort_unstable();
+    let median = gaps.get(gaps.len() / 2).map_or(60, |gap| ((gap + 500) / 1000).max(1));
+    let step = step.unwrap_or(Seconds(median));
+    let width = step.0.saturating_mul(1000);
+    let slot = |time: &Time| usize::try_from(time.since(*start) / width).unwrap_or(usize::MAX);
+    if slot(end) >= VALUES_MAX {
+        return Err(format!(
+            "the series has more than {VALUES_MAX} steps; use a larger --resolution"
+        ));
+    }
+    let mut sums = vec![(0.0, 0.0); slot(end) + 1];
+    for (time, load) in &samples {
+        if let Some(load) = load {
+            let (sum, count) = &mut sums[slot(time)];
+            *sum += load;
+            *count += 1.0;
+        }
+    }
+    let mean = |(sum, count): (f64, f64)| (count > 0.0).then_some(sum / count);
+    Ok(Series { start: Some(*start), step, values: sums.into_iter().map(mean).collect() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_give_the_step_and_reveal_gaps() {
+        let text = "minute,count\r\n1995-07-01 00:00:00,4\r\n1995-07-01 00:01:00,NaN\r\n\
+                    1995-07-01 00:02:00,6\r\n1995-07-01 00:04:00,7\r\n";
+        let series = parse(text, None, None).unwrap();
+        assert_eq!(series.values, [Some(4.0), None, Some(6.0), None, Some(7.0)]);
+        assert_eq!(series.step, Seconds(60));
+        let coarse = parse("0 1\n300 3\n600 8\n", None, Some(Seconds(600))).unwrap();
+        assert_eq!(coarse.values, [Some(2.0), Some(8.0)]);
+    }
+
+    #[test]
+    fn a_file_without_times_is_read_by_column() {
+        let text = "cpu;mem\n1;2\n3;4\n";
+        assert_eq!(parse(text, None, None).unwrap().values, [Some(1.0), Some(3.0)]);
+        assert_eq!(parse(text, Some("mem"), None).unwrap().values, [Some(2.0), Some(4.0)]);
+        assert_eq!(parse("5\n6\n", None, None).unwrap().values, [Some(5.0), Some(6.0)]);
+    }
+
+    #[test]
+    fn problems_name_their_line() {
+        let problem = |text| parse(text, None, None).unwrap_err();
+        assert_eq!(problem(""), "the series is empty");
+        assert_eq!(problem("load\n"), "the series has a header but no values");
+        assert_eq!(problem("1\n2\nmany\n"), "line 3: \"many\" is not a number");
+        assert!(problem("0,1\n1,1\n2,1\n99999999,1\n").contains("--resolution"));
+    }
+}

@@ -1,0 +1,107 @@
+//! `novacron scaling-group simulate`: replays a policy on the load in a file.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use novacron_model::autoscaling::policy::MEMBERS_MAX;
+use novacron_model::autoscaling::simulation::{ScalingOutcome, ScalingSimulation};
+use novacron_model::{Seconds, Time};
+use serde_json::{Value, json};
+
+use super::flags::{PolicyFlags, given};
+use super::group::GROUP;
+use super::{rules, series};
+use crate::args::{put, typed};
+use crate::client::{ApiRequest, segment};
+use crate::failure::{Failure, Result};
+use crate::input;
+use crate::session::Session;
+use crate::table::{self, Column, text};
+
+#[derive(Debug, Clone, Args)]
+pub struct SimulateArgs {
+    /// Start from this group's policy and measured start-up time
+    #[arg(value_name = "SCALING-GROUP")]
+    name: Option<String>,
+    /// The load of the whole group, in the metric's unit: CSV, or the JSON of a range query
+    #[arg(long, value_name = "FILE")]
+    series: PathBuf,
+    /// Name or number of the column with the load [default: the first that is not the time]
+    #[arg(long, value_name = "COLUMN")]
+    column: Option<String>,
+    /// Multiply the load by this factor
+    #[arg(long, value_name = "FACTOR", default_value = "1", value_parser = rules::number)]
+    scale: f64,
+    /// Time between values [default: from the file's times, or 1m]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    resolution: Option<Seconds>,
+    /// Time until a new member serves [default: the group's, or 5m]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    startup: Option<Seconds>,
+    /// Load above which a member is overloaded [default: the target]
+    #[arg(long, value_name = "VALUE", value_parser = rules::number)]
+    capacity: Option<f64>,
+    #[command(flatten)]
+    policy: PolicyFlags,
+}
+
+pub async fn run(session: &Session, args: &SimulateArgs) -> Result<()> {
+    let file = input::display_name(&args.series);
+    let series =
+        series::parse(&input::read_text(&args.series)?, args.column.as_deref(), args.resolution)
+            .map_err(|problem| Failure::usage(format!("{file}: {problem}")))?;
+    let (mut policy, mut startup) = (json!({"max": MEMBERS_MAX}), args.startup);
+    if let Some(name) = &args.name {
+        let group = session.get(&GROUP, name).await?;
+        (policy, startup) = (json!(group.spec.policy), startup.or(group.status.fleet.startup));
+    }
+    if let Value::Object(fields) = given(&args.policy) {
+        for (field, value) in fields {
+            policy[field] = value;
+        }
+    }
+    if args.name.is_none()
+        && ["targets", "steps", "schedules"].iter().all(|it| policy[*it].is_null())
+    {
+        return Err(Failure::usage("there is no policy to simulate")
+            .hint("name a scaling group, or add a rule such as --target cpu=60%"));
+    }
+    // Five significant digits keep a long series within the size limit of a request.
+    let shorten = |value: f64| format!("{:.4e}", value * args.scale).parse::<f64>().ok();
+    let values: Vec<_> = series.values.iter().map(|value| value.and_then(shorten)).collect();
+    let mut body = json!({"policy": policy, "values": values, "step": series.step});
+    put(&mut body, "start", series.start.map(|start| start.to_string()));
+    put(&mut body, "startup", startup.map(|startup| startup.0));
+    put(&mut body, "capacity", args.capacity);
+    let path = format!("/v1/projects/{}/scaling-simulations", segment(&session.project));
+    let response = session.client.call(ApiRequest::post(path, &body)).await?;
+    session.print(&response.value, summary)
+}
+
+const COLUMNS: &[Column<(String, ScalingOutcome)>] = &[
+    Column::new("Rule", |(name, _)| name.clone()),
+    Column::number("VM-hours", |(_, outcome)| format!("{:.1}", outcome.vm_hours)),
+    Column::number("Under-provisioned", |(_, outcome)| {
+        format!("{:.2}%", outcome.under_provisioned)
+    }),
+    Column::number("Scale-outs", |(_, outcome)| text(&outcome.scale_outs)),
+    Column::number("Scale-ins", |(_, outcome)| text(&outcome.scale_ins)),
+];
+
+fn summary(result: &ScalingSimulation) -> String {
+    let rows = [
+        ("this policy".to_owned(), result.policy),
+        (format!("Kubernetes HPA, target {:.1}", result.hpa_target), result.hpa),
+    ];
+    let mut lines = vec![
+        table::list(COLUMNS, &rows, Time::default()),
+        format!("Exactly following the load takes {:.1} VM-hours.", result.ideal_vm_hours),
+    ];
+    if result.above_max > 0.0 {
+        let share = result.above_max;
+        lines.push(format!(
+            "The load exceeds the maximum size {share:.1}% of the time; see --scale."
+        ));
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,95 @@
+//! `novacron template …`
+
+use clap::{ArgGroup, Args};
+use novacron_model::{Bytes, Object, Template};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::args::{memory_size, put, whole_mib};
+use crate::failure::Result;
+use crate::table::{Column, lines, seconds, size, text};
+use crate::verbs::{Help, Resource};
+
+impl Resource for Template {
+    const HELP: Help = Help {
+        placeholder: "TEMPLATE",
+        create: "Create a template from a VM, with a copy of its disks, or from an image",
+        list: "List templates",
+        set: "Add a version to a template; groups that follow it roll it out",
+        delete: "Delete templates that no scaling group uses, and their copied disks",
+    };
+    const COLUMNS: &'static [Column<Object<Self>>] = &[
+        Column::NAME,
+        Column::number("Version", |template| text(&template.status.version)),
+        Column::number("CPUs", |template| text(&template.spec.vm.cpus)),
+        Column::number("Memory", |template| size(template.spec.vm.memory)),
+        Column::new("Image", |template| text(&template.spec.vm.image)),
+        Column::new("From", |template| text(&template.spec.from.as_ref().map(|from| &from.vm))),
+        Column::detail("Problem", |template| text(&template.status.reason)),
+        Column::detail("Versions", versions),
+        Column::AGE,
+        Column::LABELS,
+        Column::OWNER,
+        Column::UID,
+    ];
+    type Create = CreateFlags;
+    type Set = Flags;
+
+    fn create_spec(flags: &CreateFlags) -> Result<Value> {
+        Ok(flags.flags.spec())
+    }
+
+    fn set_spec(flags: &Flags) -> Result<Value> {
+        let mut spec = flags.spec();
+        if flags.from.is_some() {
+            spec["from"]["copied"] = Value::Null;
+        }
+        Ok(spec)
+    }
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+#[command(group = ArgGroup::new("source").args(["from", "image"]).required(true))]
+pub struct CreateFlags {
+    #[command(flatten)]
+    flags: Flags,
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct Flags {
+    /// Copy this VM's definition, labels and disks
+    #[arg(long, value_name = "VM", conflicts_with_all = ["image", "cpus", "memory"])]
+    from: Option<String>,
+    /// Do not copy the disks: members start from the VM's image
+    #[arg(long, requires = "from")]
+    no_disks: bool,
+    /// Image that members boot
+    #[arg(long, value_name = "IMAGE")]
+    image: Option<String>,
+    /// Number of virtual CPUs of each member
+    #[arg(long, value_name = "N")]
+    cpus: Option<u32>,
+    /// Memory of each member (512MiB, 4GiB)
+    #[arg(long, value_name = "SIZE", value_parser = memory_size)]
+    memory: Option<Bytes>,
+}
+
+impl Flags {
+    fn spec(&self) -> Value {
+        if let Some(vm) = &self.from {
+            return json!({"from": {"vm": vm, "no_disks": self.no_disks}});
+        }
+        let mut vm = json!({});
+        put(&mut vm, "image", self.image.clone());
+        put(&mut vm, "cpus", self.cpus);
+        put(&mut vm, "memory", self.memory.map(whole_mib));
+        if vm == json!({}) { vm } else { json!({"vm": vm}) }
+    }
+}
+
+fn versions(template: &Object<Template>) -> String {
+    lines(template.status.versions.iter().rev().map(|it| {
+        let (created, image) = (seconds(it.created), text(&it.image));
+        format!("{}: {created}, {} CPUs, {}, image {image}", it.version, it.cpus, it.memory)
+    }))
+}

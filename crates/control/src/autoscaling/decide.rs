@@ -1,0 +1,152 @@
+//! Decides the size of a group from its policy and the current metrics. The autoscaler and the
+//! replay of past load both use it.
+
+use std::collections::VecDeque;
+
+use novacron_model::autoscaling::policy::{
+    MEMBERS_MAX, PredictiveMode, ScalingMetric, ScalingPolicy, ScalingStep,
+};
+use novacron_model::{Seconds, Time};
+
+use super::signals::{self, Readings, Signal};
+
+/// The state of a group at an evaluation.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Situation {
+    pub now: Time,
+    pub desired: u32,
+    pub serving: u32,
+    /// The metrics do not show the effect of the newest member yet.
+    pub settling: bool,
+    pub scaled_out: Option<Time>,
+    pub scaled_in: Option<Time>,
+    /// The size for the forecast load.
+    pub predicted: Option<u32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Recommendation {
+    pub desired: u32,
+    pub cause: Cause,
+    pub reactive: u32,
+    pub scheduled: Option<u32>,
+    /// A metric that is missing or incomplete, and therefore prevents a scale-in.
+    pub missing: Option<ScalingMetric>,
+}
+
+/// The rule that determined the size. A `usize` is its position in the policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    Size,
+    Target(usize),
+    Step(usize),
+    Forecast,
+    Schedule,
+    Stabilization,
+    /// A cool-down or a missing metric, or no rule matched.
+    Unchanged,
+}
+
+/// The largest recommendation of the recent past.
+#[derive(Debug, Clone, Default)]
+pub struct Stabilizer {
+    /// Sizes in descending order, each with the last time at which it was recommended.
+    recent: VecDeque<(Time, u32)>,
+}
+
+impl Stabilizer {
+    /// Adds a recommendation and returns the largest one in the window. A new stabilizer assumes
+    /// that `current` was just recommended, so that a new leader waits for a whole window.
+    pub fn stabilize(&mut self, now: Time, window: Seconds, current: u32, size: u32) -> u32 {
+        if self.recent.back().is_none_or(|(time, _)| *time > now) {
+            self.recent = VecDeque::from([(now, current)]);
+        }
+        self.recent.retain(|(time, earlier)| *earlier > size && time.plus(window) > now);
+        self.recent.push_back((now, size));
+        self.recent.front().map_or(size, |(_, largest)| *largest)
+    }
+}
+
+/// The number of members that keeps the load of each at or below `target`.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is clamped")]
+pub fn members_for(load: f64, target: f64) -> u32 {
+    // A load that equals the target except for rounding needs no further member.
+    (load / target - 1e-9).ceil().clamp(0.0, f64::from(1000 * MEMBERS_MAX)) as u32
+}
+
+pub fn decide(
+    policy: &ScalingPolicy,
+    situation: &Situation,
+    readings: &Readings,
+    stabilizer: &mut Stabilizer,
+) -> Recommendation {
+    let Situation { now, desired: current, .. } = *situation;
+    let is_missing = |signal: &Signal| readings.get(signal).is_none_or(|it| !it.complete);
+    let missing = signals::horizontal(policy).into_iter().find(is_missing).map(|it| it.metric);
+    let (reactive, mut cause) = react(policy, situation, readings);
+    let mut size = reactive;
+    if policy.uses_metrics() {
+        let predicted = situation.predicted.filter(|_| policy.predictive == PredictiveMode::On);
+        if let Some(predicted) = predicted.filter(|predicted| *predicted > size) {
+            (size, cause) = (predicted, Cause::Forecast);
+        }
+        if missing.is_some() && size < current {
+            (size, cause) = (current, Cause::Unchanged);
+        }
+        let stable = stabilizer.stabilize(now, policy.stabilization, current, policy.bounded(size));
+        if size < current && stable > policy.bounded(size) {
+            (size, cause) = (stable.min(current), Cause::Stabilization);
+        }
+        if is_cooling_down(policy, situation, size) {
+            (size, cause) = (current, Cause::Unchanged);
+        }
+    }
+    let active = policy.schedules.iter().filter(|schedule| schedule.includes(now));
+    let scheduled = active.map(|schedule| schedule.min).max();
+    if let Some(floor) = scheduled.filter(|floor| *floor > size) {
+        (size, cause) = (floor, Cause::Schedule);
+    }
+    Recommendation { desired: policy.bounded(size), cause, reactive, scheduled, missing }
+}
+
+/// The largest size that a target or a step asks for.
+fn react(policy: &ScalingPolicy, situation: &Situation, readings: &Readings) -> (u32, Cause) {
+    if !policy.uses_metrics() {
+        return (policy.initial_size(), Cause::Size);
+    }
+    let targets = policy.targets.iter().enumerate().filter_map(|(position, target)| {
+        let reading = readings.get(&Signal::new(target.metric, target.query.as_deref()))?;
+        Some((members_for(reading.total, target.value), Cause::Target(position)))
+    });
+    let matching = policy.steps.iter().enumerate().filter(|(_, step)| matches(step, readings));
+    let step = matching.max_by_key(|(_, step)| (step.change > 0, step.change.unsigned_abs()));
+    let step = step.map(|(position, step)| {
+        let Situation { desired, serving, settling, .. } = *situation;
+        // Members that are starting already answer this load, so a step is not added to them.
+        let size = match step.change {
+            ..0 => desired.saturating_add_signed(step.change),
+            _ if settling => desired,
+            _ => desired.max(serving.saturating_add_signed(step.change)),
+        };
+        (size, Cause::Step(position))
+    });
+    let largest = targets.chain(step).max_by_key(|(size, _)| *size);
+    largest.unwrap_or((situation.desired, Cause::Unchanged))
+}
+
+fn matches(step: &ScalingStep, readings: &Readings) -> bool {
+    readings.get(&Signal::new(step.metric, step.query.as_deref())).is_some_and(|reading| {
+        step.above.is_none_or(|above| reading.average > above)
+            && step.below.is_none_or(|below| reading.average < below)
+    })
+}
+
+fn is_cooling_down(policy: &ScalingPolicy, situation: &Situation, size: u32) -> bool {
+    let Situation { now, desired, scaled_out, scaled_in, .. } = *situation;
+    let (last, cooldown) = if size > desired {
+        (scaled_out, policy.scale_out_cooldown)
+    } else {
+        (scaled_out.max(scaled_in), policy.scale_in_cooldown)
+    };
+    last.is_some_and(|last| last <= now && now < last.plus(cooldown))
+}

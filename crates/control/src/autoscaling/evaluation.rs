@@ -1,0 +1,208 @@
+//! One evaluation of a group's policy: stores the desired size and records the decision.
+//!
+//! Nothing is written while nothing changes, so metrics enter the store only as the inputs of a
+//! decision.
+
+use std::collections::BTreeMap;
+
+use novacron_model::autoscaling::group::AutoscalerStatus;
+use novacron_model::autoscaling::policy::{ScalingDecision, ScalingInput, ScalingPolicy};
+use novacron_model::{Level, Object, Result, ScalingGroup, Time, key};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+
+use super::decide::{Cause, Recommendation, Situation, Stabilizer, decide, members_for};
+use super::signals::{self, Readings, Signal};
+use super::template;
+use super::vertical::Resizer;
+use crate::admission::{ProjectRef, require_unchanged_record};
+use crate::events::{self, EventDraft};
+
+const AUTOSCALER: &str = "autoscaler";
+const DECISIONS: &str = "decisions";
+/// How many decisions the status keeps. Events record all of them.
+const DECISIONS_KEPT: usize = 50;
+
+/// What the autoscaler remembers about one group. Losing it only delays a scale-in.
+#[derive(Debug, Clone, Default)]
+pub struct Evaluator {
+    stabilizer: Stabilizer,
+    resizer: Resizer,
+}
+
+/// The forecast peak of each signal's total, until a new member would serve.
+pub type Predictions = BTreeMap<Signal, f64>;
+
+#[derive(Debug, Clone)]
+pub struct Evaluation {
+    pub txn: Option<Txn>,
+    pub reactive: u32,
+    pub predicted: Option<u32>,
+}
+
+impl Evaluator {
+    /// `group` must have been read from `state`.
+    pub fn evaluate(
+        &mut self,
+        state: &Snapshot,
+        group: &Object<ScalingGroup>,
+        readings: &Readings,
+        predictions: &Predictions,
+        now: Time,
+    ) -> Result<Evaluation> {
+        let (policy, project) = (&group.spec.policy, ProjectRef::of(state, group)?.uid);
+        let stored = group.status.autoscaler.clone();
+        let before = stored.clone().unwrap_or_else(|| AutoscalerStatus {
+            desired: group.status.desired,
+            ..AutoscalerStatus::default()
+        });
+        let situation = Situation {
+            now,
+            desired: group.status.desired,
+            serving: group.status.serving,
+            settling: signals::is_settling(group, now),
+            scaled_out: before.scaled_out,
+            scaled_in: before.scaled_in,
+            predicted: predicted_size(policy, predictions),
+        };
+        let outcome = decide(policy, &situation, readings, &mut self.stabilizer);
+        let mut status = updated(&before, &situation, &outcome);
+        let mut reasons = Vec::new();
+        if status.desired != before.desired {
+            reasons.push(reason(policy, &situation, &outcome, readings));
+        }
+        reasons.extend(status.warning.clone().filter(|_| before.warning.is_none()));
+        if let (Some(_), Some(wanted)) = (&policy.vertical, &group.status.fleet.wanted) {
+            let member = template::definition(state, project, wanted)?.vm;
+            reasons.extend(self.resizer.resize(policy, &member, readings, now, &mut status));
+        }
+        let (reactive, predicted) = (outcome.reactive, situation.predicted);
+        if stored.as_ref() == Some(&status) {
+            return Ok(Evaluation { txn: None, reactive, predicted });
+        }
+        let group_key = key::object::<ScalingGroup>(Some(project), group.name());
+        let mut txn =
+            Txn::new().require(Precondition::At(group_key.clone().into(), group.meta.revision));
+        require_unchanged_record(&mut txn, state, &key::section(&group_key, AUTOSCALER));
+        object::put_section(&mut txn, state, &group_key, AUTOSCALER, &status, Vec::new())?;
+        if !reasons.is_empty() {
+            let decision = ScalingDecision {
+                time: now,
+                from: before.desired,
+                to: status.desired,
+                reason: reasons.join("; "),
+                serving: situation.serving,
+                reactive,
+                scheduled: outcome.scheduled,
+                predicted,
+                inputs: inputs(policy, readings),
+            };
+            record(&mut txn, state, &group_key, group, decision)?;
+        }
+        Ok(Evaluation { txn: Some(txn), reactive, predicted })
+    }
+}
+
+/// The largest size that a target needs for its forecast.
+pub(super) fn predicted_size(policy: &ScalingPolicy, predictions: &Predictions) -> Option<u32> {
+    let sizes = policy.targets.iter().filter_map(|target| {
+        let load = predictions.get(&Signal::new(target.metric, target.query.as_deref()))?;
+        load.is_finite().then(|| members_for(*load, target.value))
+    });
+    sizes.max()
+}
+
+fn updated(
+    before: &AutoscalerStatus,
+    situation: &Situation,
+    outcome: &Recommendation,
+) -> AutoscalerStatus {
+    let mut status = AutoscalerStatus { desired: outcome.desired, ..before.clone() };
+    if outcome.desired > situation.desired {
+        status.scaled_out = Some(situation.now);
+    } else if outcome.desired < situation.desired {
+        status.scaled_in = Some(situation.now);
+    }
+    // It is normal that members that have just started have no metrics.
+    let is_expected = (situation.settling || situation.serving == 0) && before.warning.is_none();
+    status.warning = outcome.missing.filter(|_| !is_expected).map(|metric| {
+        format!(
+            "the metric {} is missing or incomplete; the group does not shrink",
+            metric.as_str()
+        )
+    });
+    status
+}
+
+fn reason(
+    policy: &ScalingPolicy,
+    situation: &Situation,
+    outcome: &Recommendation,
+    readings: &Readings,
+) -> String {
+    let measured = |signal: Signal| {
+        let value = readings.get(&signal).map(|reading| signal.metric.display(reading.average));
+        format!("{} is {} per member", signal.metric.as_str(), value.unwrap_or_default())
+    };
+    if outcome.desired == situation.desired {
+        return format!("the limits are {} to {}", policy.min, policy.max);
+    }
+    let text = match outcome.cause {
+        Cause::Size | Cause::Unchanged => format!("the configured size is {}", outcome.desired),
+        Cause::Target(position) => {
+            let target = &policy.targets[position];
+            let value = measured(Signal::new(target.metric, target.query.as_deref()));
+            format!("{value}, target {}", target.metric.display(target.value))
+        }
+        Cause::Step(position) => {
+            let step = &policy.steps[position];
+            let value = measured(Signal::new(step.metric, step.query.as_deref()));
+            format!("{value}, step {:+}", step.change)
+        }
+        Cause::Forecast => {
+            let size = situation.predicted.unwrap_or_default();
+            format!("the forecast needs {size} members, the current load {}", outcome.reactive)
+        }
+        Cause::Schedule => format!("a schedule requires {} members", outcome.desired),
+        Cause::Stabilization => {
+            let window = policy.stabilization.0;
+            format!("no more than {} members were needed for {window} s", outcome.desired)
+        }
+    };
+    if outcome.reactive > policy.max { format!("{text}; limited by the maximum") } else { text }
+}
+
+fn inputs(policy: &ScalingPolicy, readings: &Readings) -> Vec<ScalingInput> {
+    let input = |signal: Signal| {
+        let reading = readings.get(&signal);
+        let mut targets = policy.targets.iter();
+        let target = targets.find(|it| it.metric == signal.metric && it.query == signal.query);
+        ScalingInput {
+            metric: signal.metric,
+            value: reading.map(|reading| (reading.average * 1000.0).round() / 1000.0),
+            target: target.map(|target| target.value),
+            complete: reading.is_some_and(|reading| reading.complete),
+        }
+    };
+    signals::all(policy).into_iter().map(input).collect()
+}
+
+fn record(
+    txn: &mut Txn,
+    state: &Snapshot,
+    group_key: &str,
+    group: &Object<ScalingGroup>,
+    decision: ScalingDecision,
+) -> Result<()> {
+    let ScalingDecision { time, from, to, .. } = decision;
+    let change = if from == to { String::new() } else { format!(" {from} → {to}") };
+    let text = format!("scaling group \"{}\"{change}: {}", group.name(), decision.reason);
+    let is_complete = decision.inputs.iter().all(|input| input.complete);
+    let level = if from == to && !is_complete { Level::Warning } else { Level::Info };
+    let (actor, object) = (format!("scaling group {}", group.name()), Some(group.reference()));
+    let kind = "scaling-group.decided";
+    events::note(txn, time, EventDraft { actor: &actor, level, kind, object, text })?;
+    let earlier = &group.status.decisions;
+    let mut decisions = earlier[(earlier.len() + 1).saturating_sub(DECISIONS_KEPT)..].to_vec();
+    decisions.push(decision);
+    object::put_section(txn, state, group_key, DECISIONS, &decisions, Vec::new())
+}

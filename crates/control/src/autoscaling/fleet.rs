@@ -1,0 +1,208 @@
+//! The planner of a scaling group: reconciles its members with the desired size and template.
+//!
+//! Each plan updates the members' phases ([`observe`]), chooses what to do ([`choose`]) and changes
+//! at most one VM, through ordinary admission ([`act`]). The VM and the list of members are written
+//! in one transaction that requires the list to be unchanged, so a plan of a deposed leader cannot
+//! add a second member.
+
+mod act;
+mod choose;
+mod observe;
+
+use std::collections::BTreeMap;
+
+use novacron_model::autoscaling::group::{LABEL, MemberPhase, ScalingFleet, ScalingMember};
+use novacron_model::autoscaling::template::TemplateRef;
+use novacron_model::{
+    Error, Group, Level, Object, Project, Result, ScalingGroup, Seconds, Template, Time, Vm, key,
+};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::balancer::{self, Balancer};
+use super::group::spread_name;
+use super::{FLEET, TEMPLATE_INDEX};
+use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record};
+use crate::events::{self, EventDraft};
+use crate::index::{self, Row, row};
+use crate::plan::Plan;
+
+/// Delay before an action that admission refused is tried again.
+const RETRY_DELAY: Seconds = Seconds(5);
+
+/// The state of one reconciliation.
+struct Context<'a> {
+    state: &'a Snapshot,
+    now: Time,
+    group: &'a Object<ScalingGroup>,
+    group_key: &'a str,
+    project: Object<Project>,
+    /// The members' VMs, by uid.
+    vms: BTreeMap<Uuid, Object<Vm>>,
+    balancer: Option<Balancer>,
+    wanted: TemplateRef,
+    /// The status to store.
+    fleet: ScalingFleet,
+    /// Events to record: level, kind and text.
+    events: Vec<(Level, &'static str, String)>,
+    wake: Option<Time>,
+}
+
+pub(crate) fn plan(state: &Snapshot, group_key: &str, now: Time) -> Result<Plan> {
+    let Some(group) = object::by_key::<ScalingGroup>(state, group_key)? else {
+        return Ok(Plan::default());
+    };
+    let mut context = Context::read(state, &group, group_key, now)?;
+    context.observe();
+    if group.meta.deleting.is_some() && context.fleet.members.is_empty() {
+        return context.remove_group().map(Plan::commit);
+    }
+    let mut action = None;
+    for candidate in context.choose() {
+        match context.act(&candidate) {
+            Ok(txn) => {
+                action = Some(txn);
+                break;
+            }
+            Err(error) => {
+                context.fleet.blocked.get_or_insert(candidate.describe_failure(&error));
+                context.wake_at(now.plus(RETRY_DELAY));
+            }
+        }
+    }
+    context.into_plan(action)
+}
+
+impl<'a> Context<'a> {
+    fn read(
+        state: &'a Snapshot,
+        group: &'a Object<ScalingGroup>,
+        group_key: &'a str,
+        now: Time,
+    ) -> Result<Self> {
+        let ProjectRef { uid, name } = ProjectRef::of(state, group)?;
+        let project = object::expect::<Project>(state, None, name.as_str())?;
+        let mut vms = BTreeMap::new();
+        for member in &group.status.fleet.members {
+            let vm = object::get::<Vm>(state, Some(uid), member.name.as_str())?;
+            vms.extend(vm.filter(|vm| vm.meta.uid == member.uid).map(|vm| (member.uid, vm)));
+        }
+        let name = group.spec.template.clone();
+        let template_key = key::object::<Template>(Some(uid), name.as_str());
+        let template = object::get_spec::<Template>(state, &template_key)?;
+        let template = template.ok_or_else(|| Error::not_found("template", name.as_str()))?;
+        let version = group.spec.template_version.unwrap_or(template.meta.generation);
+        let wanted = TemplateRef { name, version };
+        let mut fleet = group.status.fleet.clone();
+        fleet.wanted = Some(wanted.clone());
+        let balancer = balancer::find(state, uid, &group.spec);
+        fleet.blocked = balancer.as_ref().err().map(|error| error.message.clone());
+        let (balancer, events) = (balancer.ok().flatten(), Vec::new());
+        let wake = None;
+        Ok(Self {
+            state,
+            now,
+            group,
+            group_key,
+            project,
+            vms,
+            balancer,
+            wanted,
+            fleet,
+            events,
+            wake,
+        })
+    }
+
+    fn vm(&self, member: &ScalingMember) -> Option<&Object<Vm>> {
+        self.vms.get(&member.uid)
+    }
+
+    fn is_protected(&self, member: &ScalingMember) -> bool {
+        self.vm(member).is_some_and(|vm| vm.spec.protected)
+    }
+
+    /// The caller in the events of member VMs. No user or token can have this name.
+    fn actor(&self) -> String {
+        format!("scaling group {}", self.group.name())
+    }
+
+    /// Asks for another reconciliation at a time in the future.
+    fn wake_at(&mut self, time: Time) {
+        if time > self.now {
+            self.wake = Some(self.wake.map_or(time, |earlier| earlier.min(time)));
+        }
+    }
+
+    /// Whether `delay` has passed since a time. If not, the group is reconciled when it has.
+    fn has_elapsed(&mut self, since: Time, delay: Seconds) -> bool {
+        self.wake_at(since.plus(delay));
+        since.plus(delay) <= self.now
+    }
+
+    fn set_phase(&mut self, position: usize, phase: MemberPhase) {
+        let member = &mut self.fleet.members[position];
+        (member.phase, member.since) = (phase, self.now);
+    }
+
+    fn into_plan(mut self, action: Option<Txn>) -> Result<Plan> {
+        let before = &self.group.status.fleet;
+        if action.is_none() && self.fleet == *before {
+            return Ok(Plan { txn: None, wake: self.wake });
+        }
+        if let Some(reason) = self.fleet.blocked.clone().filter(|_| before.blocked.is_none()) {
+            self.events.push((Level::Warning, "scaling-group.blocked", reason));
+        }
+        let mut txn = action.unwrap_or_default();
+        txn.frees |= self.group.meta.deleting.is_some();
+        require_unchanged(&mut txn, Some(self.project.meta.uid), self.group);
+        require_unchanged_record(&mut txn, self.state, &key::section(self.group_key, FLEET));
+        object::put_section(&mut txn, self.state, self.group_key, FLEET, &self.fleet, self.rows())?;
+        self.record_events(&mut txn)?;
+        Ok(Plan::commit(txn))
+    }
+
+    /// Wakes the group when a member changes, and keeps the templates that it may still need.
+    fn rows(&self) -> Vec<Row> {
+        let project = Some(self.project.meta.uid);
+        let members = self.fleet.members.iter();
+        let vms = members.clone().map(|member| key::object::<Vm>(project, member.name.as_str()));
+        let templates = members.map(|member| &member.template).chain(&self.fleet.stable);
+        let templates = templates.map(|it| key::object::<Template>(project, it.name.as_str()));
+        let mut rows: Vec<Row> = vms.map(|vm_key| row(index::WAITS_ON, &vm_key)).collect();
+        rows.extend(templates.map(|template_key| row(TEMPLATE_INDEX, &template_key)));
+        rows.sort();
+        rows.dedup();
+        rows
+    }
+
+    fn record_events(&self, txn: &mut Txn) -> Result<()> {
+        let actor = self.actor();
+        for (level, kind, text) in &self.events {
+            let text = format!("scaling group \"{}\": {text}", self.group.name());
+            let object = Some(self.group.reference());
+            let event = EventDraft { actor: &actor, level: *level, kind, object, text };
+            events::note(txn, self.now, event)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the group, and its placement group unless another VM uses that.
+    fn remove_group(mut self) -> Result<Txn> {
+        let (state, project) = (self.state, Some(self.project.meta.uid));
+        let mut txn = Txn::new().freeing();
+        require_unchanged_record(&mut txn, state, &key::section(self.group_key, FLEET));
+        object::remove(&mut txn, state, project, self.group);
+        if let Some(spread) = object::get::<Group>(state, project, &spread_name(self.group.name()))?
+            && spread.meta.labels.contains_key(LABEL)
+            && state.indexed(index::GROUP, &spread.meta.uid.to_string(), "").is_empty()
+        {
+            let (name, value) = row(index::GROUP, &spread.meta.uid);
+            txn.preconditions.push(Precondition::NoIndex(name, value));
+            object::remove(&mut txn, state, project, &spread);
+        }
+        self.events.push((Level::Info, "scaling-group.deleted", "it was deleted".to_owned()));
+        self.record_events(&mut txn)?;
+        Ok(txn)
+    }
+}

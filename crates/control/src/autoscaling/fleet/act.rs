@@ -1,0 +1,238 @@
+//! Carries out an action through the admission of VMs, so that members obey the same rules and
+//! quotas as the VMs of the group's owner.
+
+use std::collections::BTreeMap;
+
+use novacron_model::autoscaling::group::{LABEL, MemberPhase, MemberSpread, ScalingMember};
+use novacron_model::autoscaling::template::TemplateRef;
+use novacron_model::compute::vm::{Run, VmSpec, VmState};
+use novacron_model::request::{Draft, DraftMeta, StopRequest};
+use novacron_model::{Error, Group, Level, Name, Object, Result, Vm, key};
+use novacron_store::{Txn, object};
+use uuid::Uuid;
+
+use super::Context;
+use super::choose::Action;
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, commit_error};
+use crate::autoscaling::group::{member_prefix, spread_name};
+use crate::autoscaling::template;
+use crate::compute::vm;
+use crate::tenancy::quota;
+
+impl Context<'_> {
+    /// Returns the transaction of an action, and updates the members. An error changes nothing.
+    pub(super) fn act(&mut self, action: &Action) -> Result<Txn> {
+        match action {
+            Action::Create { template, reserve } => self.create(template, *reserve),
+            Action::Activate(position) => self.activate(*position),
+            Action::Pause(position) => {
+                let txn = self.update(*position, |vm| vm.spec.run = Run::Paused)?;
+                self.mark_ready(*position, MemberPhase::Warm);
+                Ok(txn)
+            }
+            Action::Remove(position, reason) => self.remove(*position, reason, Level::Info),
+            Action::Replace(position, reason) => {
+                let member = self.fleet.members[*position].clone();
+                let txn = self.remove(*position, reason, Level::Warning)?;
+                self.count_failure(&member, reason);
+                Ok(txn)
+            }
+            Action::Delete(position) => self.delete(*position),
+            Action::Update(position) => {
+                let wanted = self.wanted_vm(*position);
+                self.update(*position, |vm| *vm = wanted.unwrap_or_else(|| vm.clone()))
+            }
+        }
+    }
+
+    fn create(&mut self, version: &TemplateRef, reserve: bool) -> Result<Txn> {
+        let project = self.project.meta.uid;
+        let definition = template::definition(self.state, project, version)?;
+        let secrets = template::secrets(&definition);
+        let name_of = |number: u64| format!("{}{number}", member_prefix(&self.group.meta));
+        let mut sequence = self.fleet.sequence + 1;
+        while self.state.get(&key::object::<Vm>(Some(project), &name_of(sequence))).is_some() {
+            sequence += 1;
+        }
+        let name = Name::new(name_of(sequence))?;
+        let mut labels = definition.labels;
+        labels.insert(LABEL.to_owned(), self.group.name().to_owned());
+        self.apply_selector(&mut labels, !reserve);
+        let meta = DraftMeta { name: name.to_string(), labels, ..DraftMeta::default() };
+        let draft = Draft { meta, spec: self.member_spec(definition.vm)? };
+        let txn = self.admit(|request| vm::create_with_secrets(request, draft, &secrets))?;
+        let after = self.state.after(&txn).map_err(|error| commit_error(&error))?;
+        let uid = object::expect::<Vm>(&after, Some(project), name.as_str())?.meta.uid;
+        let role = if reserve { " for the warm pool" } else { "" };
+        let text = format!("member \"{name}\" is created from {version}{role}");
+        self.events.push((Level::Info, "scaling-group.member_added", text));
+        self.fleet.sequence = sequence;
+        self.fleet.members.push(ScalingMember {
+            name,
+            uid,
+            template: version.clone(),
+            phase: MemberPhase::Pending,
+            since: self.now,
+            reserve,
+            ready: None,
+        });
+        Ok(txn)
+    }
+
+    /// Adds the group's placement rule, and the hot-plug limits that vertical scaling needs.
+    fn member_spec(&self, mut spec: VmSpec) -> Result<VmSpec> {
+        let spread = Name::new(spread_name(self.group.name()))?;
+        let spread_key = key::object::<Group>(Some(self.project.meta.uid), spread.as_str());
+        if self.group.spec.spread != MemberSpread::None
+            && self.state.get(&spread_key).is_some()
+            && !spec.groups.contains(&spread)
+        {
+            spec.groups.push(spread);
+        }
+        if let Some(bounds) = &self.group.spec.policy.vertical {
+            spec.max_cpus = spec.max_cpus.max(bounds.max_cpus.map(|max| max.max(spec.cpus)));
+            spec.max_memory =
+                spec.max_memory.max(bounds.max_memory.map(|max| max.max(spec.memory)));
+        }
+        Ok(spec)
+    }
+
+    fn activate(&mut self, position: usize) -> Result<Txn> {
+        let txn = self.update(position, |vm| {
+            vm.spec.run = Run::Running;
+            self.apply_selector(&mut vm.meta.labels, true);
+        })?;
+        let member = &mut self.fleet.members[position];
+        member.reserve = false;
+        let text = format!("member \"{}\" is taken from the warm pool", member.name);
+        self.events.push((Level::Info, "scaling-group.member_added", text));
+        if member.phase == MemberPhase::Warm {
+            self.set_phase(position, MemberPhase::Starting);
+        }
+        Ok(txn)
+    }
+
+    /// Stops a running member; its node first waits until the load balancers have drained it.
+    fn remove(&mut self, position: usize, reason: &str, level: Level) -> Result<Txn> {
+        let member = self.fleet.members[position].clone();
+        let vm = self.existing_vm(position)?;
+        let needs_drain =
+            !member.reserve && vm.status.state == VmState::Running && !self.is_on_lost_node(vm);
+        let txn = if needs_drain {
+            let body = StopRequest { timeout: None, force: true };
+            let txn = self.admit(|request| vm::stop(request, vm, &body))?;
+            self.set_phase(position, MemberPhase::Draining);
+            txn
+        } else {
+            self.delete(position)?
+        };
+        let text = format!("member \"{}\" is removed: {reason}", member.name);
+        self.events.push((level, "scaling-group.member_removed", text));
+        Ok(txn)
+    }
+
+    fn delete(&mut self, position: usize) -> Result<Txn> {
+        let (vm, options) =
+            (self.existing_vm(position)?, DeleteOptions { force: true, unprotect: false });
+        let txn = self.admit(|request| Vm::delete(request, vm, options))?;
+        self.set_phase(position, MemberPhase::Deleting);
+        Ok(txn)
+    }
+
+    fn update(&self, position: usize, change: impl FnOnce(&mut Object<Vm>)) -> Result<Txn> {
+        let old = self.existing_vm(position)?;
+        let mut new = old.clone();
+        change(&mut new);
+        self.admit(|request| Vm::update(request, old, new))
+    }
+
+    fn existing_vm(&self, position: usize) -> Result<&Object<Vm>> {
+        let member = &self.fleet.members[position];
+        self.vm(member).ok_or_else(|| Error::not_found("vm", member.name.as_str()))
+    }
+
+    /// The labels by which the load balancer should select members. They stay as they are while
+    /// the load balancer cannot be found.
+    pub(super) fn selector(&self) -> BTreeMap<String, String> {
+        match &self.balancer {
+            Some(balancer) => balancer.selector.clone(),
+            None if self.group.spec.load_balancer.is_some() => self.fleet.selector.clone(),
+            None => BTreeMap::new(),
+        }
+    }
+
+    fn apply_selector(&self, labels: &mut BTreeMap<String, String>, in_service: bool) {
+        let selector = self.selector();
+        labels.retain(|name, value| {
+            [&self.fleet.selector, &selector].iter().all(|it| it.get(name) != Some(&*value))
+        });
+        if !selector.contains_key(LABEL) {
+            labels.insert(LABEL.to_owned(), self.group.name().to_owned());
+        }
+        if in_service {
+            labels.extend(selector);
+        }
+    }
+
+    /// A member's VM with the labels and size that it should have, if they differ.
+    pub(super) fn wanted_vm(&self, position: usize) -> Option<Object<Vm>> {
+        let member = &self.fleet.members[position];
+        let is_leaving = matches!(member.phase, MemberPhase::Draining | MemberPhase::Deleting);
+        let old = self.vm(member).filter(|vm| !is_leaving && vm.status.migration.is_none())?;
+        let mut labels = old.meta.labels.clone();
+        self.apply_selector(&mut labels, !member.reserve);
+        let (mut cpus, mut memory) = (old.spec.cpus, old.spec.memory);
+        let decided = self.group.status.autoscaler.as_ref();
+        if let Some(decided) = decided.filter(|it| it.cpus.is_some() || it.memory.is_some())
+            && member.phase == MemberPhase::Serving
+            && self.group.spec.policy.vertical.is_some()
+        {
+            let project = self.project.meta.uid;
+            let base = template::definition(self.state, project, &member.template).ok()?.vm;
+            // Beyond its hot-plug limits, a member would need a restart.
+            let (max_cpus, max_memory) = (old.spec.max_cpus?, old.spec.max_memory?);
+            cpus = decided.cpus.map_or(cpus, |it| it.max(base.cpus).min(max_cpus));
+            memory = decided.memory.map_or(memory, |it| it.max(base.memory).min(max_memory));
+        }
+        if labels == old.meta.labels && (cpus, memory) == (old.spec.cpus, old.spec.memory) {
+            return None;
+        }
+        let mut new = old.clone();
+        (new.meta.labels, new.spec.cpus, new.spec.memory) = (labels, cpus, memory);
+        Some(new)
+    }
+
+    /// Runs an admission for the group's owner, and checks the result against the quotas.
+    fn admit(&self, admit: impl FnOnce(&mut Request<'_>) -> Result<Admitted>) -> Result<Txn> {
+        let (actor, mut count) = (self.actor(), 0);
+        let mut fresh_uid = || {
+            count += 1;
+            self.uid(count)
+        };
+        let mut request =
+            Request::for_controller(&actor, self.state, self.now, &self.project, &mut fresh_uid);
+        request.owner = &self.group.meta.owner;
+        let txn = admit(&mut request)?.txn;
+        quota::charge(self.state, &mut txn.clone(), self.now)?;
+        Ok(txn)
+    }
+
+    /// Derives a uid that is unique to this plan, because planners may not use randomness.
+    fn uid(&self, count: u64) -> Uuid {
+        let (high, low) = self.group.meta.uid.as_u64_pair();
+        let first = mix(mix(mix(high ^ low) ^ self.state.revision()) ^ count);
+        let mut tail = [0; 10];
+        tail[..2].copy_from_slice(&mix(first).to_be_bytes()[..2]);
+        tail[2..].copy_from_slice(&first.to_be_bytes());
+        let millis = u64::try_from(self.now.0).unwrap_or(0);
+        uuid::Builder::from_unix_timestamp_millis(millis, &tail).into_uuid()
+    }
+}
+
+/// The output function of the `SplitMix64` generator.
+fn mix(value: u64) -> u64 {
+    let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}

@@ -1,0 +1,127 @@
+//! The metrics that a policy reads: their PromQL queries, and how complete each result is.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use novacron_model::autoscaling::group::MemberPhase;
+use novacron_model::autoscaling::policy::{ScalingMetric, ScalingPolicy};
+use novacron_model::monitoring::query::{Query, QueryResult};
+use novacron_model::{Name, Object, ProjectName, ScalingGroup, Time};
+
+use super::group::member_prefix;
+
+/// A metric of a group.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Signal {
+    pub metric: ScalingMetric,
+    pub query: Option<String>,
+}
+
+impl Signal {
+    pub fn new(metric: ScalingMetric, query: Option<&str>) -> Self {
+        Self { metric, query: query.map(str::to_owned) }
+    }
+}
+
+/// The current value of a signal.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Reading {
+    /// The load of the whole group. A member that has not reported counts as idle.
+    pub total: f64,
+    /// The load per member that has reported.
+    pub average: f64,
+    /// Every serving member and every node has reported.
+    pub complete: bool,
+}
+
+/// A signal without data has no entry.
+pub type Readings = BTreeMap<Signal, Reading>;
+
+/// The signals of targets and steps.
+pub fn horizontal(policy: &ScalingPolicy) -> BTreeSet<Signal> {
+    let targets = policy.targets.iter().map(|it| Signal::new(it.metric, it.query.as_deref()));
+    let steps = policy.steps.iter().map(|it| Signal::new(it.metric, it.query.as_deref()));
+    targets.chain(steps).collect()
+}
+
+/// All signals that a policy reads.
+pub fn all(policy: &ScalingPolicy) -> BTreeSet<Signal> {
+    let mut signals = horizontal(policy);
+    if let Some(bounds) = &policy.vertical {
+        signals.extend(bounds.max_cpus.map(|_| Signal::new(ScalingMetric::Cpu, None)));
+        signals.extend(bounds.max_memory.map(|_| Signal::new(ScalingMetric::Memory, None)));
+    }
+    signals
+}
+
+/// The query for a signal, limited to the group's project. The built-in ones read only the policy's
+/// window, so that an older sample is missing rather than stale.
+pub fn query(group: &Object<ScalingGroup>, signal: &Signal, now: Time) -> Query {
+    let window = group.spec.policy.window.0;
+    let members = format!("{{vm=~\"{}[0-9]+\"}}[{window}s]", member_prefix(&group.meta));
+    let average = |name: &str| format!("avg_over_time(novacron_vm_{name}{members})");
+    let expression = match signal.metric {
+        ScalingMetric::Cpu => {
+            format!("100 * rate(novacron_vm_cpu_seconds_total{members}) / {}", average("cpus"))
+        }
+        // Without a balloon driver, only the host's view is known.
+        ScalingMetric::Memory => format!(
+            "100 * ((1 - {} / {}) or ({} / {}))",
+            average("guest_memory_available_bytes"),
+            average("guest_memory_total_bytes"),
+            average("memory_bytes"),
+            average("memory_max_bytes"),
+        ),
+        ScalingMetric::Requests => {
+            let name = group.spec.load_balancer.as_ref().map_or("", Name::as_str);
+            format!("sum(rate(novacron_lb_requests_total{{load_balancer=\"{name}\"}}[{window}s]))")
+        }
+        ScalingMetric::Query | ScalingMetric::AverageQuery => {
+            signal.query.clone().unwrap_or_default()
+        }
+    };
+    let project = group.meta.project.as_ref().map_or("", ProjectName::as_str);
+    Query::instant(expression, now).in_project(project)
+}
+
+/// Whether a member began to serve during the window, so that its metrics include its start-up.
+pub fn is_settling(group: &Object<ScalingGroup>, now: Time) -> bool {
+    let (members, window) = (&group.status.fleet.members, group.spec.policy.window);
+    members.iter().any(|it| it.phase == MemberPhase::Serving && it.since.plus(window) > now)
+}
+
+/// Interprets the result of [`query`]. Values that are not finite count as missing.
+pub fn read(
+    group: &Object<ScalingGroup>,
+    signal: &Signal,
+    result: &QueryResult,
+    now: Time,
+) -> Option<Reading> {
+    let (members, window) = (&group.status.fleet.members, group.spec.policy.window);
+    let is_settled = |name: Option<&str>| {
+        members.iter().any(|member| {
+            Some(member.name.as_str()) == name
+                && member.phase == MemberPhase::Serving
+                && member.since.plus(window) <= now
+        })
+    };
+    let is_per_member = signal.metric.is_percentage();
+    let series = result.series.iter().filter(|it| !is_per_member || is_settled(it.label("vm")));
+    let values = series.filter_map(|it| it.last_value().filter(|value| value.is_finite()));
+    let (sum, count) =
+        values.fold((0.0, 0_u32), |(sum, count), value: f64| (sum + value.max(0.0), count + 1));
+    if count == 0 || !f64::is_finite(sum) {
+        return None;
+    }
+    let serving = f64::from(group.status.serving.max(1));
+    let complete = if is_per_member {
+        count >= group.status.serving
+    } else {
+        !result.is_partial() && count as usize == result.series.len()
+    };
+    let (total, average) = match signal.metric {
+        ScalingMetric::Cpu | ScalingMetric::Memory => (sum, sum / f64::from(count)),
+        ScalingMetric::Requests | ScalingMetric::Query => (sum, sum / serving),
+        ScalingMetric::AverageQuery => (sum / f64::from(count) * serving, sum / f64::from(count)),
+    };
+    Some(Reading { total, average, complete })
+}

@@ -1,0 +1,273 @@
+//! Admission of templates, and their versions.
+//!
+//! A version's number is the generation that wrote it. Each version has two sections: `versions/N`
+//! with a summary, and `definitions/N` with the whole spec, which the API never returns.
+
+mod source;
+
+use novacron_model::autoscaling::group::LABEL;
+use novacron_model::autoscaling::template::{
+    TemplateRef, TemplateSpec, TemplateStatus, TemplateVersion,
+};
+use novacron_model::compute::vm::{CloudInit, Run};
+use novacron_model::meta::check_labels;
+use novacron_model::request::{DeletePreview, Draft, DraftMeta};
+use novacron_model::storage::image::ImageState;
+use novacron_model::{Error, Image, Network, Object, Result, ScalingGroup, Template, Vm, key};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::TEMPLATE_INDEX;
+use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource, display_keys};
+use crate::compute::vm;
+use crate::index::{self, Row, row};
+use crate::storage::storage_placement;
+
+/// How many versions are kept, in addition to those that a group uses.
+const VERSIONS_KEPT: u64 = 20;
+
+impl Resource for Template {
+    fn fill_draft(request: &Request<'_>, draft: &mut Value) -> Result<()> {
+        if !draft["spec"]["from"].is_null() || !draft["spec"]["vm"].is_object() {
+            return Ok(());
+        }
+        let mut member = json!({"meta": {}, "spec": draft["spec"]["vm"].take()});
+        Vm::fill_draft(request, &mut member).map_err(within_template)?;
+        draft["spec"]["vm"] = member["spec"].take();
+        Ok(())
+    }
+
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        let mut txn = Txn::new();
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        let mut template =
+            Object::<Self> { meta, spec: draft.spec, status: TemplateStatus::default() };
+        let (rows, task) = add_version(request, &mut txn, &mut template, 1, None)?;
+        request.put_new(&mut txn, &template, rows)?;
+        Ok(Admitted { txn, task })
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        mut new: Object<Self>,
+    ) -> Result<Admitted> {
+        let mut txn = Txn::new();
+        let stored = old.spec.vm.cloud_init.as_ref().and_then(|it| it.password.clone());
+        if let Some(cloud_init) = &mut new.spec.vm.cloud_init {
+            cloud_init.password = request.secret(PASSWORD, cloud_init.password.take(), stored)?;
+        }
+        if old.spec == new.spec {
+            request.put_changed(&mut txn, old, &new, None)?;
+            return Ok(Admitted::done(txn));
+        }
+        let version = old.meta.generation + 1;
+        let (rows, task) = add_version(request, &mut txn, &mut new, version, Some(&old.spec))?;
+        if old.spec == new.spec {
+            // The change was only in its spelling.
+            let mut txn = Txn::new();
+            request.put_changed(&mut txn, old, &new, None)?;
+            return Ok(Admitted::done(txn));
+        }
+        prune_versions(request, &mut txn, old)?;
+        request.put_changed(&mut txn, old, &new, Some(rows))?;
+        Ok(Admitted { txn, task })
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        let project = request.project_ref()?;
+        let template_key = key::object::<Self>(Some(project.uid), old.name());
+        let groups = request.state.indexed(TEMPLATE_INDEX, &template_key, "");
+        if !groups.is_empty() {
+            let message =
+                format!("template \"{}\" is used by {}", old.name(), display_keys(&groups));
+            return Err(Error::conflict(message)
+                .hint("delete them, or wait until they have rolled out another template"));
+        }
+        let own = Key::new(&template_key);
+        let mut txn =
+            Txn::new().require(Precondition::NoIndex(TEMPLATE_INDEX.to_owned(), template_key));
+        for image in unused_images(request.state, &project, old) {
+            let (name, value) = row(index::IMAGE, &image.meta.uid);
+            txn.preconditions.push(Precondition::NoIndexBeside(name, value, own.clone()));
+            storage_placement::mark_for_deletion(request, &mut txn, &image)?;
+        }
+        request.remove(&mut txn, old)?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn preview_delete(state: &Snapshot, template: &Object<Self>) -> DeletePreview {
+        let project = ProjectRef::of(state, template);
+        let images = project.map(|project| unused_images(state, &project, template));
+        let goes = images.unwrap_or_default().iter().map(Object::reference).collect();
+        DeletePreview { goes, ..DeletePreview::default() }
+    }
+
+    fn complete(state: &Snapshot, template: &mut Object<Self>) {
+        let project = ProjectRef::of(state, template);
+        let image = project.and_then(|project| image_of(state, &project, &template.spec));
+        template.status.reason = image.ok().flatten().and_then(|image| {
+            let reason = match image.status.state {
+                ImageState::Ready => return None,
+                ImageState::Importing => "it is still being imported",
+                _ => image.status.reason.as_deref().unwrap_or("it is being deleted"),
+            };
+            Some(format!("image \"{}\" is not ready: {reason}", image.name()))
+        });
+    }
+}
+
+const PASSWORD: &str = "spec.vm.cloud_init.password";
+
+/// The definition of a version.
+pub(super) fn definition(
+    state: &Snapshot,
+    project: Uuid,
+    template: &TemplateRef,
+) -> Result<TemplateSpec> {
+    let template_key = key::object::<Template>(Some(project), template.name.as_str());
+    let section = format!("definitions/{}", template.version);
+    object::section(state, &template_key, &section)?.ok_or_else(|| {
+        Error::invalid("spec.template_version", format!("{template} does not exist"))
+            .hint(format!("`novacron template show {}` lists the versions", template.name))
+    })
+}
+
+/// Completes and validates the spec, and stores it as a version. Returns the template's index rows
+/// and the task that copies the disks, if any. In an update, the password is encrypted already.
+fn add_version(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    template: &mut Object<Template>,
+    version: u64,
+    old: Option<&TemplateSpec>,
+) -> Result<(Vec<Row>, Option<Uuid>)> {
+    let project = request.project_ref()?;
+    let (name, spec) = (template.meta.name.clone(), &mut template.spec);
+    let is_new_source = spec.from.is_some() && old.is_none_or(|old| old.from != spec.from);
+    let mut copy = None;
+    if is_new_source {
+        copy = source::copy_vm(request, txn, &name, version, spec)?;
+    } else if let (None, Some(cloud_init)) = (old, &mut spec.vm.cloud_init) {
+        cloud_init.password = request.secret(PASSWORD, cloud_init.password.take(), None)?;
+    }
+    spec.vm.run = Run::Running;
+    let mut rows = network_rows(request.state, &project, spec)?;
+    if let Some((image, _)) = copy {
+        rows.push(row(index::IMAGE, &image));
+    } else {
+        check(request, spec)?;
+        if let Some(image) = image_of(request.state, &project, spec)? {
+            crate::admission::require_unchanged(txn, Some(project.uid), &image);
+            rows.push(row(index::IMAGE, &image.meta.uid));
+        }
+    }
+    let template_key = key::object::<Template>(Some(project.uid), &name);
+    let (cpus, memory, image) = (spec.vm.cpus, spec.vm.memory, spec.vm.image.clone());
+    let summary = TemplateVersion { version, created: request.now, cpus, memory, image };
+    let [summary_section, definition_section] = sections(version);
+    object::put_section(txn, request.state, &template_key, &summary_section, &summary, vec![])?;
+    object::put_section(txn, request.state, &template_key, &definition_section, &*spec, vec![])?;
+    Ok((rows, copy.map(|(_, task)| task)))
+}
+
+fn sections(version: u64) -> [String; 2] {
+    [format!("versions/{version}"), format!("definitions/{version}")]
+}
+
+/// Rejects what only one VM can have, then admits a member without committing it.
+fn check(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
+    check_labels(&spec.labels).map_err(|error| error.at("spec.labels"))?;
+    if spec.labels.contains_key(LABEL) {
+        return Err(Error::invalid("spec.labels", format!("the label {LABEL} is reserved")));
+    }
+    if spec.vm.image.is_none() && spec.vm.disks.is_empty() && spec.vm.cdroms.is_empty() {
+        return Err(Error::invalid("spec.vm.image", "the template has nothing to boot from")
+            .hint("copy a VM with --from, or name an image"));
+    }
+    if let Some(field) = source::unique_field(&spec.vm) {
+        let message = format!("spec.vm.{field} has a setting that only one VM can have");
+        return Err(Error::invalid(format!("spec.vm.{field}"), message)
+            .hint("remove volumes, forwarded ports, addresses, the host name and protection"));
+    }
+    let uid = (request.fresh_uid)().simple().to_string();
+    let meta = DraftMeta { name: format!("member-{}", &uid[20..]), ..DraftMeta::default() };
+    let draft = Draft { meta, spec: spec.vm.clone() };
+    vm::create_with_secrets(request, draft, &secrets(spec)).map(drop).map_err(within_template)
+}
+
+/// The part of the cloud-init settings that is encrypted already.
+pub(super) fn secrets(spec: &TemplateSpec) -> CloudInit {
+    let password = spec.vm.cloud_init.as_ref().and_then(|settings| settings.password.clone());
+    CloudInit { password, ..CloudInit::default() }
+}
+
+/// Changes the field of an error from a VM's spec to a template's.
+fn within_template(mut error: Error) -> Error {
+    error.field = error.field.map(|field| field.replacen("spec.", "spec.vm.", 1));
+    error
+}
+
+fn image_of(
+    state: &Snapshot,
+    project: &ProjectRef,
+    spec: &TemplateSpec,
+) -> Result<Option<Object<Image>>> {
+    let Some(name) = &spec.vm.image else { return Ok(None) };
+    object::get(state, Some(project.uid), name.as_str())
+}
+
+/// The rows that block the deletion of the template's networks.
+fn network_rows(state: &Snapshot, project: &ProjectRef, spec: &TemplateSpec) -> Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for name in spec.vm.nics.iter().flatten().filter_map(|nic| nic.network.as_ref()) {
+        let network = object::get::<Network>(state, Some(project.uid), name.as_str())?;
+        rows.extend(network.map(|network| row(index::NETWORK, &network.meta.uid)));
+    }
+    rows.sort();
+    rows.dedup();
+    Ok(rows)
+}
+
+/// The images that were copied for this template and that nothing else uses.
+fn unused_images(
+    state: &Snapshot,
+    project: &ProjectRef,
+    template: &Object<Template>,
+) -> Vec<Object<Image>> {
+    let own = key::object::<Template>(Some(project.uid), template.name());
+    let mut images = object::list::<Image>(state, Some(project.uid));
+    images.retain(|image| {
+        let users = || state.indexed(index::IMAGE, &image.meta.uid.to_string(), "");
+        source::is_copy_for(image, template.name())
+            && image.meta.deleting.is_none()
+            && users().iter().all(|user| user.as_str() == own)
+    });
+    images
+}
+
+/// Removes the oldest versions, except those that a group uses or may fall back to.
+fn prune_versions(request: &Request<'_>, txn: &mut Txn, old: &Object<Template>) -> Result<()> {
+    let template_key = key::object::<Template>(Some(request.project_ref()?.uid), old.name());
+    let groups = object::indexed::<ScalingGroup>(request.state, TEMPLATE_INDEX, &template_key);
+    let is_used = |version: u64| {
+        groups.iter().any(|group| {
+            let fleet = &group.status.fleet;
+            let mut used = fleet.members.iter().map(|it| &it.template).chain(&fleet.stable);
+            group.spec.template_version == Some(version)
+                || used.any(|it| it.name.as_str() == old.name() && it.version == version)
+        })
+    };
+    for summary in &old.status.versions {
+        if summary.version + VERSIONS_KEPT <= old.meta.generation + 1 && !is_used(summary.version) {
+            let keys = sections(summary.version).map(|name| key::section(&template_key, &name));
+            txn.deletes.extend(keys.map(Key::from));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,54 @@
+//! Images that are copied from the disks of a VM, for templates. The VM's node imports the image
+//! once its snapshot exists, and the snapshot is deleted afterwards.
+
+use novacron_model::storage::image::{ImageSource, ImageSpec, ImageState};
+use novacron_model::storage::snapshot::SnapshotState;
+use novacron_model::{Image, Object, Result, Snapshot, Time, Vm, key};
+use novacron_store::{Snapshot as StateSnapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::admission::{ProjectRef, rewrite};
+use crate::compute::vm;
+use crate::plan::Plan;
+use crate::storage::{storage_placement, volume_copy};
+
+/// The key of the snapshot that an image is copied from, if any.
+pub(super) fn snapshot_key(project: Uuid, spec: &ImageSpec) -> Option<String> {
+    let ImageSource::Vm(copy) = &spec.source else { return None };
+    let name = format!("{}.{}", copy.vm, copy.snapshot.as_ref()?);
+    Some(key::object::<Snapshot>(Some(project), &name))
+}
+
+/// The next step for an image that is copied from a VM; `None` if the image planner takes it.
+pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<Option<Plan>> {
+    let Some(image) = object::by_key::<Image>(state, image_key)? else { return Ok(None) };
+    let ImageSource::Vm(copy) = &image.spec.source else { return Ok(None) };
+    let project = ProjectRef::of(state, &image)?;
+    let snapshot: Option<Object<Snapshot>> = match snapshot_key(project.uid, &image.spec) {
+        Some(snapshot_key) => object::by_key(state, &snapshot_key)?,
+        None => None,
+    };
+    let mut txn = Txn::new();
+    if image.status.state != ImageState::Importing {
+        let Some(snapshot) = snapshot.filter(|it| it.meta.deleting.is_none()) else {
+            return Ok(None);
+        };
+        if volume_copy::require_no_copies(state, &mut txn, &snapshot).is_err() {
+            return Ok(None);
+        }
+        let marked = object::mark_deleting(&snapshot, now);
+        rewrite(&mut txn, state, Some(project.uid), &snapshot, &marked, None)?;
+        return Ok(Some(Plan::commit(txn.freeing())));
+    }
+    if image.status.location.is_some() {
+        return Ok(None);
+    }
+    if snapshot.is_some_and(|snapshot| snapshot.status.state == SnapshotState::Creating) {
+        return Ok(Some(Plan::default()));
+    }
+    // Without the VM, any node reports the failure.
+    let source = object::get::<Vm>(state, Some(project.uid), copy.vm.as_str())?;
+    let Some(node) = source.as_ref().and_then(vm::node) else { return Ok(None) };
+    storage_placement::assign_node(&mut txn, state, &image, image_key, node)?;
+    Ok(Some(Plan::commit(txn)))
+}

@@ -1,0 +1,132 @@
+//! Forecasts the load of a group's targets. The load is also published as a series, from which a
+//! new leader restores the history.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use novacron_control::autoscaling::evaluation::Predictions;
+use novacron_control::autoscaling::signals::{Readings, Signal};
+use novacron_ml::Sample;
+use novacron_ml::demand::DemandPredictor;
+use novacron_model::autoscaling::policy::PredictiveMode;
+use novacron_model::monitoring::collect::Scrape;
+use novacron_model::monitoring::query::{MetricsQuery, Query};
+use novacron_model::{Object, ScalingGroup, Seconds, Time};
+use tracing::debug;
+
+use super::{QUERY_TIMEOUT, project_of};
+
+const LOAD: &str = "novacron_scaling_group_load";
+const FORECAST: &str = "novacron_scaling_group_forecast_load";
+/// The start-up time until one has been measured.
+const STARTUP_DEFAULT: Seconds = Seconds(60);
+
+#[derive(Default)]
+pub(super) struct Forecasts {
+    /// The interval and the season that the predictors were built for.
+    settings: Option<(Seconds, Option<Seconds>)>,
+    predictors: BTreeMap<Signal, DemandPredictor>,
+}
+
+impl Forecasts {
+    /// Adds the readings, and returns the predicted peaks. Adds both to `series`.
+    pub async fn update(
+        &mut self,
+        metrics: &dyn MetricsQuery,
+        group: &Object<ScalingGroup>,
+        readings: &Readings,
+        now: Time,
+        series: &mut Scrape,
+    ) -> Predictions {
+        let policy = &group.spec.policy;
+        let settings = Some((policy.interval, policy.season));
+        let mut before = std::mem::take(&mut self.predictors);
+        if std::mem::replace(&mut self.settings, settings) != settings {
+            before.clear();
+        }
+        // Metrics are averages, so they lag by half of the window.
+        let startup = group.status.fleet.startup.unwrap_or(STARTUP_DEFAULT);
+        let horizon = millis(startup) + millis(policy.interval) + millis(policy.window) / 2;
+        let (mut predictions, mut seen) = (Predictions::new(), Vec::new());
+        for (position, target) in policy.targets.iter().enumerate() {
+            let signal = Signal::new(target.metric, target.query.as_deref());
+            if seen.contains(&signal) {
+                continue;
+            }
+            seen.push(signal.clone());
+            let metric = target.metric.as_str();
+            let name = if target.metric.is_query() {
+                format!("{metric}{position}")
+            } else {
+                metric.to_owned()
+            };
+            let labels = [
+                ("project", project_of(group)),
+                ("scaling_group", group.name()),
+                ("metric", &*name),
+            ];
+            // Members that have not reported yet are assumed to carry their share.
+            let serving = f64::from(group.status.serving.max(1));
+            let load = readings.get(&signal).map(|reading| reading.average * serving);
+            if let Some(load) = load {
+                series.gauge(
+                    LOAD,
+                    "The load of a scaling group, summed over members.",
+                    &labels,
+                    load,
+                );
+            }
+            let predictor = match before.remove(&signal) {
+                _ if policy.predictive == PredictiveMode::Off => None,
+                Some(predictor) => Some(predictor),
+                None => restore(metrics, group, &name, now).await,
+            };
+            let Some(mut predictor) = predictor else { continue };
+            let sample = Sample::new(now.0, load.unwrap_or(f64::NAN));
+            let observed = tokio::task::spawn_blocking(move || {
+                (predictor.observe(sample, horizon), predictor)
+            });
+            let Ok((peak, predictor)) = observed.await else { continue };
+            if let Some(peak) = peak {
+                series.gauge(
+                    FORECAST,
+                    "The peak load until a new member would serve.",
+                    &labels,
+                    peak,
+                );
+                predictions.insert(signal.clone(), peak);
+            }
+            self.predictors.insert(signal, predictor);
+        }
+        predictions
+    }
+}
+
+/// A predictor with the stored history of a load; `None` while that cannot be read.
+async fn restore(
+    metrics: &dyn MetricsQuery,
+    group: &Object<ScalingGroup>,
+    metric: &str,
+    now: Time,
+) -> Option<DemandPredictor> {
+    let policy = &group.spec.policy;
+    let mut predictor = DemandPredictor::new(millis(policy.interval), policy.season.map(millis));
+    let (step, length) = predictor.history_needed();
+    let selector = format!("{LOAD}{{scaling_group=\"{}\",metric=\"{metric}\"}}", group.name());
+    let expression = format!("max(avg_over_time({selector}[{step}ms]))");
+    let resolution = Duration::from_millis(step.unsigned_abs());
+    let mut query = Query::range(expression, Time((now.0 - length).max(0)), now, resolution)
+        .in_project(project_of(group));
+    query.timeout = Some(QUERY_TIMEOUT);
+    let result = metrics.query(query).await;
+    let result =
+        result.inspect_err(|error| debug!(%error, "cannot read a group's past load")).ok()?;
+    for point in result.series.iter().flat_map(|series| &series.points) {
+        predictor.remember(Sample::new(point.time.0 - step / 2, point.value));
+    }
+    Some(predictor)
+}
+
+fn millis(seconds: Seconds) -> i64 {
+    Time(0).plus(seconds).0
+}

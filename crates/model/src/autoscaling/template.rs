@@ -1,0 +1,107 @@
+//! Templates: versioned VM definitions from which scaling groups create their members.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::compute::vm::VmSpec;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
+use crate::meta::{Kind, Meta, Scope};
+use crate::name::Name;
+use crate::storage::catalogue::ImageName;
+use crate::units::{Bytes, Time};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Template;
+
+impl Kind for Template {
+    const KIND: &'static str = "template";
+    const PLURAL: &'static str = "templates";
+    const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Template,
+        display_name: "template",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac::of(Area::Workloads),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::CloudInit,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Blocks,
+        agent: AgentWork::None,
+    };
+    type Spec = TemplateSpec;
+    type Status = TemplateStatus;
+
+    fn summarize(meta: &Meta, _spec: &TemplateSpec, status: &mut TemplateStatus) {
+        status.version = meta.generation;
+        status.versions.sort_by_key(|summary| summary.version);
+    }
+}
+
+/// Every change of the spec creates a new version. Earlier versions do not change.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct TemplateSpec {
+    /// The VM that `vm` and `labels` are copied from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<TemplateSource>,
+    /// The definition of each member. It has no existing volumes and no forwarded ports.
+    #[serde(default)]
+    pub vm: VmSpec,
+    /// The labels of each member.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TemplateSource {
+    pub vm: Name,
+    /// Do not copy the VM's disks. Members start from the VM's image, with empty data disks.
+    #[serde(default)]
+    pub no_disks: bool,
+    /// When the VM was copied; set by the server. Remove it to copy the VM again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied: Option<Time>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TemplateStatus {
+    /// Derived: the number of the latest version.
+    #[serde(default)]
+    pub version: u64,
+    /// Derived: why members cannot be created from the latest version yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The versions that are kept, oldest first. One section each; writer: admission.
+    #[serde(default)]
+    pub versions: Vec<TemplateVersion>,
+}
+
+/// A summary of one version of a template.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TemplateVersion {
+    pub version: u64,
+    pub created: Time,
+    pub cpus: u32,
+    pub memory: Bytes,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<ImageName>,
+}
+
+/// A reference to one version of a template.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TemplateRef {
+    pub name: Name,
+    pub version: u64,
+}
+
+impl fmt::Display for TemplateRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "template \"{}\" version {}", self.name, self.version)
+    }
+}
