@@ -29,7 +29,8 @@ fn a_tuned_guest_runs_under_kvm_inside_the_cgroup_of_the_service() {
         "ip link add br0 up type bridge
         novacron network create lan --bridge br0
         novacron image import micro.tar --name micro
-        novacron launch micro web --cpus 2 --memory 256MiB --network lan --profile throughput",
+        novacron launch micro web --cpus 2 --memory 256MiB --disk 16MiB --network lan \\
+            --profile throughput",
     )
     .unwrap();
     let shown = host.run("novacron show web").unwrap();
