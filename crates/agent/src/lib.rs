@@ -24,6 +24,7 @@ mod node;
 mod progress;
 mod report;
 pub mod storage;
+mod trace;
 
 use std::fs::File;
 use std::sync::Arc;

@@ -16,6 +16,7 @@ mod mutation;
 mod placement;
 mod query;
 mod subscription;
+mod traces;
 mod types;
 
 use std::sync::Arc;

@@ -9,6 +9,7 @@
 //!                                                    └────────▶ watch ◀─────────────────────────────┘
 //! ```
 
+mod alerting;
 pub mod audit;
 pub mod auth;
 pub mod authz;

@@ -13,6 +13,7 @@ mod placement;
 mod rest;
 pub(crate) mod schemas;
 mod sessions;
+mod traces;
 
 use serde_json::{Map, Value, json};
 
@@ -32,6 +33,7 @@ pub fn document() -> Value {
     autoscaling::add(&mut all);
     rest::add(&mut all);
     sessions::add(&mut all);
+    traces::add(&mut all);
     json!({
         "openapi": "3.1.0",
         "info": {

@@ -16,6 +16,7 @@ pub mod placement;
 pub mod sessions;
 pub mod streams;
 pub mod system;
+pub mod traces;
 pub mod uploads;
 pub mod usage;
 pub mod version;
@@ -47,6 +48,8 @@ pub fn routes() -> Router<Arc<Api>> {
         .route("/v1/nodes/{name}/what-if-down", get(placement::node_down))
         .route("/v1/nodes/{name}/what-if-drained", get(placement::drained))
         .route("/v1/watch", get(watch::watch))
+        .route("/v1/projects/{project}/tasks/{name}/trace", get(traces::of_task))
+        .route("/v1/traces/{name}", get(traces::by_id))
         .route(
             "/v1/projects/{project}/scaling-simulations",
             post(crate::autoscaling::post_simulation),

@@ -12,6 +12,7 @@ use novacron_model::{NameRule, Scope};
 use serde_json::Value;
 use utoipa::ToSchema;
 
+use crate::alerting;
 use crate::auth::{Caller, join_tokens, tokens};
 use crate::authz::visibility;
 use crate::resource::idempotency::Claim;
@@ -42,10 +43,11 @@ impl Row {
         api: &Api,
         caller: &Caller,
         project: Option<&str>,
-        body: Value,
+        mut body: Value,
         claim: Option<Claim>,
     ) -> problem::ApiResult<Written> {
         visibility::authorize_create(api, caller, self, &body)?;
+        alerting::prepare_draft(api, caller, self, project, &mut body)?;
         crate::autoscaling::check_queries(api, self.id, &body)?;
         match self.id {
             KindId::Token => tokens::create(api, caller, body, claim).await,
@@ -73,6 +75,7 @@ impl Row {
     ) -> problem::ApiResult<Written> {
         visibility::authorize_object(api, caller, self, "update", target)?;
         crate::autoscaling::check_queries(api, self.id, patch)?;
+        alerting::check_queries(api, self, patch)?;
         self.ops.patch(api, caller, target, patch, if_match).await
     }
 
@@ -86,9 +89,10 @@ impl Row {
         api: &Api,
         caller: &Caller,
         project: Option<&str>,
-        body: Value,
+        mut body: Value,
     ) -> problem::ApiResult<RenderedObject> {
         visibility::authorize_create(api, caller, self, &body)?;
+        alerting::prepare_draft(api, caller, self, project, &mut body)?;
         self.ops.preview_create(api, caller, project, body).await
     }
 
@@ -101,6 +105,7 @@ impl Row {
         if_match: &IfMatch,
     ) -> problem::ApiResult<RenderedObject> {
         visibility::authorize_object(api, caller, self, "update", target)?;
+        alerting::check_queries(api, self, patch)?;
         self.ops.preview_patch(api, caller, target, patch, if_match)
     }
 

@@ -1,14 +1,14 @@
-//! Request ids, taken from the W3C `traceparent` header or generated here. The id is returned as
-//! `Novacron-Trace` and follows the request to other nodes.
+//! Starts the span of each request, as a child of the W3C `traceparent` header if there is one. The
+//! trace id is returned as `Novacron-Trace` and follows the request to other nodes.
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
-use axum::http::{HeaderName, HeaderValue};
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
+use novacron_trace::{Context, Span};
 
-use crate::entropy;
 use crate::state::Api;
 
 const PARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -33,43 +33,32 @@ pub fn resume<F: Future>(id: String, api: Arc<Api>, work: F) -> impl Future<Outp
     REQUEST.scope((id, api), work)
 }
 
+/// A request's span is recorded if the request commits something or its caller samples it.
 pub async fn propagate(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
-    let given = request.headers().get(PARENT).and_then(|parent| id(parent.to_str().ok()?));
-    let id = given.unwrap_or_else(|| {
-        let id = entropy::fresh_uid().simple().to_string();
-        // The first half of the trace id serves as the parent id, which is unused.
-        if let Ok(parent) = HeaderValue::from_str(&format!("00-{id}-{}-00", &id[..16])) {
-            request.headers_mut().insert(PARENT, parent);
-        }
-        id
-    });
+    let given = request.headers().get(PARENT).and_then(|it| Context::parse(it.to_str().ok()?));
+    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
+    let mut span = Span::start(format_args!("{} {route}", request.method()), given).optional();
+    let own = span.context().unwrap_or_else(Context::root);
+    // A node that the request is forwarded to would record every read if it were sampled.
+    let is_read = request.method().is_safe();
+    let sampled = given.map_or(!is_read, |given| given.sampled);
+    if let Ok(parent) = HeaderValue::from_str(&Context { sampled, ..own }.to_string()) {
+        request.headers_mut().insert(PARENT, parent);
+    }
+    let id = own.trace_id();
     let header = HeaderValue::from_str(&id);
-    let mut response = REQUEST.scope((id, api), next.run(request)).await;
+    let mut response = span.scope(REQUEST.scope((id, api), next.run(request))).await;
+    let status = response.status();
+    span.set("http.response.status_code", status.as_u16());
+    if status.is_server_error() {
+        span.fail(status);
+    }
+    let is_relayed_task = status == StatusCode::ACCEPTED;
+    if is_relayed_task || (given.is_some() && sampled && status != StatusCode::UNAUTHORIZED) {
+        span.keep();
+    }
     if let Ok(header) = header {
         response.headers_mut().insert(TRACE_HEADER, header);
     }
     response
-}
-
-/// `VERSION-TRACE-PARENT-FLAGS`, in lower-case hex.
-fn id(parent: &str) -> Option<String> {
-    let trace = parent.split('-').nth(1)?;
-    let is_hex = trace.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    let is_some = trace.bytes().any(|byte| byte != b'0');
-    (trace.len() == 32 && is_hex && is_some).then(|| trace.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_valid_w3c_trace_ids_are_accepted() {
-        let known = "4bf92f3577b34da6a3ce929d0e0e4736";
-        assert_eq!(id(&format!("00-{known}-00f067aa0ba902b7-01")).as_deref(), Some(known));
-        let zero = format!("00-{}-00f067aa0ba902b7-01", "0".repeat(32));
-        for bad in ["", "00", "00-abc-def-01", &zero, &known.to_uppercase()] {
-            assert_eq!(id(bad), None, "{bad}");
-        }
-    }
 }

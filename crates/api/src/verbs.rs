@@ -5,6 +5,7 @@ use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::vm;
 use novacron_control::identity::user;
 use novacron_control::{Admitted, Request, rename, task};
+use novacron_model::AlertRoute;
 use novacron_model::backup::dr_plan::{DrMode, DrRequest};
 use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest};
 use novacron_model::identity::session::ResetPassword;
@@ -95,6 +96,7 @@ enum VerbCommand {
     RunBackupPolicy,
     RunDrPlan(DrMode, DrRequest),
     UnlockUser,
+    TestAlertRoute,
     RetryScalingGroup,
     CancelTask,
 }
@@ -137,6 +139,7 @@ impl VerbCommand {
             (Member::KIND, "demote") => Ok(Self::Member(member::demote)),
             (User::KIND, "reset-password") => Ok(Self::ResetPassword(body::strict(body)?)),
             (User::KIND, "unlock") => Ok(Self::UnlockUser),
+            (AlertRoute::KIND, "test") => Ok(Self::TestAlertRoute),
             (novacron_model::ScalingGroup::KIND, "retry") => Ok(Self::RetryScalingGroup),
             (Backup::KIND, "restore") => Ok(Self::RestoreBackup(body::strict(body)?)),
             (Backup::KIND, "attach") => Ok(Self::AttachBackup(body::strict(body)?)),
@@ -178,6 +181,10 @@ impl VerbCommand {
             Self::RetryScalingGroup => {
                 let group = object::expect(request.state, scope, name)?;
                 Ok(novacron_control::autoscaling::group::retry(request, &group)?)
+            }
+            Self::TestAlertRoute => {
+                let route = object::expect::<AlertRoute>(request.state, scope, name)?;
+                Ok(novacron_control::monitoring::route::test(request, &route)?)
             }
             Self::UnlockUser => {
                 let user = object::expect::<User>(request.state, None, name)?;

@@ -290,7 +290,8 @@ impl ReplicaClient for Uplink {
     }
 
     fn commit(&self, since: Revision, txn: Txn) -> BoxFuture<'_, Committed> {
-        self.write(since, txn).boxed()
+        let span = novacron_trace::Span::child("raft: commit through a replica");
+        self.write(since, txn).inspect(move |_| drop(span)).boxed()
     }
 
     fn commit_timeout(&self) -> BoxFuture<'static, ()> {

@@ -7,6 +7,7 @@ mod backup_automation;
 mod cluster;
 mod compute;
 mod identity;
+mod monitoring;
 mod network;
 pub(crate) mod storage;
 mod task;
@@ -39,6 +40,11 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::ScalingGroup => V::visit::<model::ScalingGroup>(),
         KindId::LoadBalancer => V::visit::<model::LoadBalancer>(),
         KindId::Task => V::visit::<model::Task>(),
+        KindId::Alert => V::visit::<model::Alert>(),
+        KindId::AlertRule => V::visit::<model::AlertRule>(),
+        KindId::AlertRoute => V::visit::<model::AlertRoute>(),
+        KindId::Silence => V::visit::<model::Silence>(),
+        KindId::Dashboard => V::visit::<model::Dashboard>(),
         KindId::Node => V::visit::<model::Node>(),
         KindId::Member => V::visit::<model::Member>(),
         KindId::JoinToken => V::visit::<model::JoinToken>(),

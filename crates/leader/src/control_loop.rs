@@ -18,7 +18,8 @@ use futures::future::join_all;
 use novacron_agent::Clock;
 use novacron_control::{self as control, Planners};
 use novacron_model::Time;
-use novacron_store::{Change, CommitError, Key, Revision, Selection, Snapshot, Store};
+use novacron_store::{Change, CommitError, Key, Revision, Selection, Snapshot, Store, trace};
+use novacron_trace::Span;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -115,14 +116,23 @@ impl Driver {
             self.sweep.extend(std::mem::take(&mut self.queue));
         }
         let round: Vec<Key> = self.sweep.drain(..ROUND.min(self.sweep.len())).collect();
-        let plans = self.planners.round(&self.store.snapshot(), &round, self.clock.now());
+        let state = self.store.snapshot();
+        let spans: Vec<Span> = round.iter().map(|key| planner_span(&state, key)).collect();
+        let plans = self.planners.round(&state, &round, self.clock.now());
         let mut commits = Vec::new();
-        for (key, plan) in round.iter().zip(plans) {
+        for ((key, plan), span) in round.iter().zip(plans).zip(spans) {
             if let Some(wake) = plan.wake {
                 self.timers.entry(wake).or_default().insert(key.clone());
             }
+            let Some(mut txn) = plan.txn else { continue };
+            // The tasks that a planner starts, such as the migrations of a drain, join its trace.
+            if let Some(context) = span.context()
+                && let Err(error) = trace::attach(&mut txn, &state, &context.to_string())
+            {
+                warn!(%key, %error, "cannot store a trace context");
+            }
             let store = &self.store;
-            commits.extend(plan.txn.map(|txn| async move { (key, store.commit(txn).await) }));
+            commits.push(async move { (key, span.scope(async { store.commit(txn).await }).await) });
         }
         let outcomes = join_all(commits).await;
         self.requeue(&round, outcomes);
@@ -169,6 +179,17 @@ impl Driver {
             self.queue.extend(entry.remove());
         }
     }
+}
+
+/// The span for planning an object. It is recorded if a traced task waits for the object and the
+/// plan is committed.
+fn planner_span(state: &Snapshot, key: &Key) -> Span {
+    let kind = key.as_str().split('/').next().unwrap_or_default();
+    let parent = trace::traceparent(state, key.as_str());
+    let placement = || state.get(&novacron_model::key::section(key.as_str(), "placement"));
+    let is_new_vm = parent.is_some() && kind == "vm" && placement().is_none();
+    let planner = if is_new_vm { "scheduler: place" } else { "control: reconcile" };
+    Span::resume(format_args!("{planner} {kind}"), parent.as_deref()).optional()
 }
 
 /// Sleeps for at most 10 s at a time, so that a clock change takes effect soon.

@@ -24,6 +24,11 @@ pub enum KindId {
     Group,
     LoadBalancer,
     Task,
+    Alert,
+    AlertRule,
+    AlertRoute,
+    Silence,
+    Dashboard,
     Node,
     Member,
     JoinToken,
@@ -60,6 +65,11 @@ impl KindId {
         Self::Group,
         Self::LoadBalancer,
         Self::Task,
+        Self::Alert,
+        Self::AlertRule,
+        Self::AlertRoute,
+        Self::Silence,
+        Self::Dashboard,
         Self::Node,
         Self::Member,
         Self::JoinToken,
@@ -97,6 +107,11 @@ impl KindId {
             Self::ScalingGroup => &const { KindInfo::of::<crate::ScalingGroup>() },
             Self::LoadBalancer => &const { KindInfo::of::<crate::LoadBalancer>() },
             Self::Task => &const { KindInfo::of::<crate::Task>() },
+            Self::Alert => &const { KindInfo::of::<crate::Alert>() },
+            Self::AlertRule => &const { KindInfo::of::<crate::AlertRule>() },
+            Self::AlertRoute => &const { KindInfo::of::<crate::AlertRoute>() },
+            Self::Silence => &const { KindInfo::of::<crate::Silence>() },
+            Self::Dashboard => &const { KindInfo::of::<crate::Dashboard>() },
             Self::Node => &const { KindInfo::of::<crate::Node>() },
             Self::Member => &const { KindInfo::of::<crate::Member>() },
             Self::JoinToken => &const { KindInfo::of::<crate::JoinToken>() },
@@ -167,7 +182,10 @@ impl KindInfo {
         );
         assert!(
             matches!(K::SCOPE, Scope::Cluster)
-                || matches!(descriptor.visibility, Visibility::ByPermission | Visibility::ByTarget),
+                || matches!(
+                    descriptor.visibility,
+                    Visibility::ByPermission | Visibility::ByTarget | Visibility::ByAlertScope
+                ),
             "a project-scoped kind is visible only with a permission in its project"
         );
         Self { name: K::KIND, plural: K::PLURAL, scope: K::SCOPE, descriptor }

@@ -1,9 +1,15 @@
 //! Metrics, events and the audit log.
 
+pub mod alert;
+pub mod alert_route;
+pub mod alert_rule;
 pub mod audit;
 pub mod chain;
 pub mod collect;
+pub mod dashboard;
 pub mod event;
 pub mod history;
 pub mod metrics;
 pub mod query;
+pub mod silence;
+pub mod trace;

@@ -128,6 +128,10 @@ pub struct TaskStatus {
     /// creates it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balance: Option<Balance>,
+    /// The W3C trace context of the request that started the task. Writer: the API or the planner
+    /// that creates the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub traceparent: Option<String>,
     /// Progress streamed from the agent while the task runs; never stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live: Option<Live>,

@@ -1,6 +1,7 @@
 //! Server settings. The command line overrides the TOML file, which overrides the embedded
 //! defaults.
 
+mod alerts;
 mod values;
 
 use std::net::SocketAddr;
@@ -15,6 +16,8 @@ use novacron_model::units::Measure;
 use novacron_model::{Bytes, Name, Seconds, text};
 use novacron_storage::catalogue::Catalogue;
 use serde::{Deserialize, Serialize};
+
+pub use alerts::{Alerts, Tracing};
 
 /// The documented defaults, as `novacron config show --defaults` prints them.
 pub const DEFAULTS: &str = include_str!("defaults.toml");
@@ -47,6 +50,10 @@ pub struct Config {
     pub metrics: Metrics,
     #[serde(default)]
     pub history: History,
+    #[serde(default)]
+    pub alerts: Alerts,
+    #[serde(default)]
+    pub tracing: Tracing,
 }
 
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
@@ -252,6 +259,8 @@ impl Config {
     fn parse(text: &str) -> Result<Self> {
         let mut config: Self = toml::from_str(text)?;
         config.expand_paths();
+        config.alerts.check()?;
+        config.tracing.check()?;
         config.log.level = values::log_filter(&config.log.level)?;
         let max_size = config.images.max_virtual_size;
         Measure::Storage.check_unitless(max_size.0).context("[images] max_virtual_size")?;

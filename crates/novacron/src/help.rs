@@ -22,6 +22,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Network", "network lb"),
     ("Cluster and scheduling", "cluster node group profile device-class explain what-if state"),
     ("Monitoring", "top metrics logs task events audit history"),
+    ("Alerting and tracing", "alert alert-rule alert-route silence dashboard trace"),
     ("Tenant", "project organization quota usage"),
     ("Authentication and RBAC", "user role grant token provider account"),
     ("Client", "apply login logout whoami context web completion version"),
@@ -59,6 +60,9 @@ const EXAMPLES: &[(&str, &[&str])] = &[
             "'rate(novacron_vm_cpu_seconds_total[5m])' --start 1h --step 5m",
         ],
     ),
+    ("alert silence", &["node-down --for 4h", "--match vm=batch-* --for 1d"]),
+    ("alert-rule create", &["overload --expr novacron_node_load1>8 --for 10m"]),
+    ("alert-route create", &["ops --webhook https://example.org/hook"]),
     ("snapshot create", &["web before-upgrade"]),
     ("template create", &["web-v1 --from web"]),
     (

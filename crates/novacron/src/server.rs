@@ -142,6 +142,7 @@ impl Node {
         let status = NodeStatus::new(data.path());
         state::restore::finish(data.path())?;
         let role = Role::open(args, &config, &data).await?;
+        novacron_trace::recorder::set_node(role.agent_deps().node.as_str());
         let metrics = NodeMetrics::open(&role);
         Ok(Self {
             metrics,

@@ -1,5 +1,6 @@
 //! The list of node services. To add one, write a module in `services/` and list it here.
 
+mod alerts;
 mod autoscaler;
 mod backup_metrics;
 mod check_in;
@@ -8,6 +9,7 @@ mod leader;
 mod removal;
 mod state_backup;
 mod store;
+mod trace_export;
 
 use std::sync::Arc;
 
@@ -36,6 +38,7 @@ type Constructor = fn(&Node) -> Option<Arc<dyn NodeService>>;
 const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::StoreOpen, store::failure_monitor),
     (Stage::StoreOpen, store::view_sync),
+    (Stage::StoreOpen, trace_export::service),
     (Stage::StoreOpen, removal::worker_monitor),
     (Stage::StoreOpen, check_in::replica_service),
     (Stage::Synced, leader::service),
@@ -45,6 +48,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::AgentsStarted, history::sync_service),
     (Stage::AgentsStarted, history::mirror_service),
     (Stage::AgentsStarted, history::backfill_service),
+    (Stage::AgentsStarted, alerts::service),
     (Stage::AgentsStarted, state_backup::service),
     (Stage::AgentsStarted, backup_metrics::register),
 ];

@@ -429,7 +429,8 @@ impl Store for RaftStore {
             self.admit(&txn)?;
             let proposal = Proposal::new(txn);
             let proposal = proposal.map_err(|error| CommitError::Unknown(error.to_string()))?;
-            self.route().commit(proposal).await
+            let span = novacron_trace::Span::child("raft: commit");
+            span.finish(self.route().commit(proposal).await)
         }
         .boxed()
     }

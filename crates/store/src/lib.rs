@@ -25,6 +25,7 @@ pub mod object;
 pub mod remote;
 pub mod snapshot;
 pub mod state;
+pub mod trace;
 pub mod txn;
 pub mod version;
 pub mod view;

@@ -19,6 +19,10 @@ pub const MOVABLE_VOLUMES: u32 = 4;
 pub const RENAME: u32 = 4;
 /// Added performance profiles.
 pub const PROFILES: u32 = 4;
+/// Added alerts, their rules, routes and silences, and saved dashboards.
+pub const ALERTS: u32 = 4;
+/// Added the trace context of tasks.
+pub const TRACING: u32 = 4;
 /// Added load balancers.
 pub const LOAD_BALANCERS: u32 = 4;
 /// Added VMs with CPU, memory and NIC hot-plug.

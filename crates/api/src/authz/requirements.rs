@@ -63,6 +63,8 @@ const EXTRA_CHECKS: &[ExtraCheck] = &[
     ("GET /v1/projects/{project}/usage", "usage", InProject, "history:read"),
     ("GET /v1/usage", "-", System, "history:read"),
     ("-", "progress", InProject, "task:read"),
+    ("GET /v1/projects/{project}/tasks/{name}/trace", "taskTrace", InProject, "task:read"),
+    ("GET /v1/traces/{name}", "trace", System, "task:read"),
     ("POST /v1/projects/{project}/scaling-simulations", "simulateScaling", InProject,
         "scaling-group:read"),
     // The response reveals nodes and their free capacity.
@@ -218,7 +220,10 @@ pub(super) fn of_kind(row: &Row, verb: &str) -> Option<Requirement> {
         (Scope::Cluster, Visibility::Everyone) if verb == "read" => Requirement::Authenticated,
         (
             Scope::Cluster,
-            Visibility::Everyone | Visibility::ByPermission | Visibility::ByTarget,
+            Visibility::Everyone
+            | Visibility::ByPermission
+            | Visibility::ByTarget
+            | Visibility::ByAlertScope,
         ) => Requirement::System(permission),
     })
 }

@@ -83,6 +83,10 @@ impl Visibility {
                 let in_project = spec_of(json)["target"]["project"].is_string();
                 return in_project || self.has_permission(kind, "read", AccessScope::System);
             }
+            kind::Visibility::ByAlertScope => {
+                let in_project = spec_of(json)["scope"] != "cluster";
+                return in_project || self.has_permission(kind, "read", AccessScope::System);
+            }
             kind::Visibility::PerObject(tenant_kind) => tenant_kind,
         };
         let spec = spec_of(json);
@@ -245,7 +249,7 @@ pub fn authorize_object(
     }
     let tenant_kind = match descriptor.visibility {
         kind::Visibility::ByPermission | kind::Visibility::Everyone => return Ok(()),
-        kind::Visibility::ByTarget => None,
+        kind::Visibility::ByTarget | kind::Visibility::ByAlertScope => None,
         kind::Visibility::PerObject(tenant_kind) => Some(tenant_kind),
     };
     row.ops.check_name(target.name)?;
@@ -257,6 +261,7 @@ pub fn authorize_object(
         audit::denied(caller, &format!("{}:{verb} on \"{}\"", row.kind, target.name));
     }
     let json = json.ok_or_else(|| Error::not_found(row.kind, target.name))?;
+    authorize_alert_scope(caller, &visibility, row, verb, &spec_of(json))?;
     let Some(tenant_kind) = tenant_kind else { return Ok(()) };
     let spec = spec_of(json);
     let own_token =
@@ -275,6 +280,24 @@ pub fn authorize_object(
         return Ok(());
     }
     Err(escalation_error(caller, &format!("user \"{}\" has", user.name)))
+}
+
+/// Implements [`kind::Visibility::ByAlertScope`].
+fn authorize_alert_scope(
+    caller: &Caller,
+    visibility: &Visibility,
+    row: &Row,
+    verb: &str,
+    spec: &Value,
+) -> ApiResult<()> {
+    // Other notations may decode as `cluster` too, so only the plain word counts as the project.
+    let is_omitted = spec.is_null() || spec.as_object().is_some_and(|it| !it.contains_key("scope"));
+    let in_project = is_omitted || spec["scope"] == "project";
+    if row.id.descriptor().visibility != kind::Visibility::ByAlertScope || in_project {
+        return Ok(());
+    }
+    let permission = permission(row.kind, verb)?;
+    require_permission(caller, &visibility.permissions, permission, AccessScope::System)
 }
 
 /// Implements [`WriteCheck::SystemAdmin`].
@@ -305,6 +328,7 @@ pub fn authorize_create(api: &Api, caller: &Caller, row: &Row, draft: &Value) ->
         }
         WriteCheck::OnCreate { .. } | WriteCheck::None => {}
     }
+    authorize_alert_scope(caller, &visibility, row, "create", spec)?;
     let kind::Visibility::PerObject(tenant_kind) = descriptor.visibility else { return Ok(()) };
     let scope = match tenant_kind {
         TenantKind::Token => return authorize_token(api, caller, &visibility, spec),

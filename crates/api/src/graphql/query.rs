@@ -30,6 +30,8 @@ pub(super) fn root(types: &Types) -> Object {
     root.field(event_list())
         .field(cluster_field())
         .field(super::keys::status())
+        .field(super::traces::of_task())
+        .field(super::traces::by_id())
         .field(catalogue_field())
         .field(super::autoscaling::simulate(types))
         .field(system_field())

@@ -92,6 +92,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<Meta>(&mut found);
     collect::<DraftMeta>(&mut found);
     collect::<Event>(&mut found);
+    collect::<novacron_model::monitoring::trace::Trace>(&mut found);
     collect::<AuditEntry>(&mut found);
     collect::<MeterEntry>(&mut found);
     collect::<UsagePeriod>(&mut found);

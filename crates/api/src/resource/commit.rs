@@ -78,6 +78,10 @@ pub(super) fn run_admission<T>(
         data_key::require_current_key(&state, &mut admitted.txn);
     }
     audit::record(api, caller, audited, &request, &mut admitted)?;
+    // A worker may not write this section.
+    if let Some(context) = novacron_trace::current().filter(|_| api.config.upstream.is_none()) {
+        novacron_store::trace::attach(&mut admitted.txn, &state, &context.to_string())?;
+    }
     Ok((admitted, value))
 }
 

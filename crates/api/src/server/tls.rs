@@ -21,7 +21,7 @@ use super::names;
 use crate::config::{ApiConfig, TlsFiles};
 
 /// Clients refuse server certificates that live longer than 825 days.
-const CERT_LIFETIME: Duration = Duration::from_hours(800 * 24);
+pub const CERT_LIFETIME: Duration = Duration::from_hours(800 * 24);
 
 /// The public part of the server's own CA.
 #[derive(Debug, Clone)]

@@ -123,6 +123,7 @@ impl Qmp {
         arguments: Value,
         fd: Option<BorrowedFd<'_>>,
     ) -> Result<Value, QmpError> {
+        let span = novacron_trace::Span::child(format_args!("qmp: {command}"));
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (response, response_rx) = oneshot::channel();
         lock(&self.pending).insert(id, response);
@@ -139,12 +140,12 @@ impl Qmp {
                 () = self.closed.cancelled() => Err(QmpError::Closed),
             }
         };
-        match tokio::time::timeout(self.time_limit, exchange).await {
+        span.finish(match tokio::time::timeout(self.time_limit, exchange).await {
             Err(_) => Err(self.timeout(command)),
             Ok(Err(error)) => Err(error),
             Ok(Ok(Ok(value))) => Ok(value),
             Ok(Ok(Err(text))) => Err(QmpError::Refused { command: command.to_owned(), text }),
-        }
+        })
     }
 
     fn timeout(&self, command: &str) -> QmpError {

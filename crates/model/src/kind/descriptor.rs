@@ -72,6 +72,9 @@ pub enum Visibility {
     ByPermission,
     /// As `ByPermission`, but a cluster-scoped `spec.target` requires system-wide `read`.
     ByTarget,
+    /// As `ByPermission`, but if `spec.scope` is `cluster`, every operation requires its permission
+    /// system-wide.
+    ByAlertScope,
     /// Every authenticated caller. Choose a [`Redaction`] to go with it.
     Everyone,
     /// Decided per object, for tenant-owned kinds outside projects.

@@ -152,7 +152,8 @@ impl Actor {
         let skip_report =
             matches!(then, Step::Leave | Step::Do(Effect::CleanUp)) || !view.is_placed_here();
         if !skip_report && vm.meta.deleting.is_none() {
-            if let Err(error) = self.report(&state, &vm, &runtime, &then).await {
+            let span = crate::trace::span(&state, &key, "report status").optional();
+            if let Err(error) = span.scope(self.report(&state, &vm, &runtime, &then)).await {
                 report::warn(&key, &error);
                 return Ok(Next::BackOff);
             }
@@ -181,7 +182,7 @@ impl Actor {
             lease,
         };
         node.vm_logs.write(vm.meta.uid, &format!("{effect}"));
-        let result = effect::perform(context, &effect).await;
+        let result = effect::perform_traced(context, &effect).await;
         let error = result.as_ref().err();
         if let Ok(Some(handle)) = &result {
             self.started_handle = Some(handle.clone());

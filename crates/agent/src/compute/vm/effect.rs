@@ -34,8 +34,18 @@ impl<'a> EffectContext<'a> {
     }
 }
 
+/// Like [`perform`], in the trace of the task that waits for the VM.
+pub(super) async fn perform_traced(
+    context: EffectContext<'_>,
+    effect: &Effect,
+) -> Result<Option<Handle>> {
+    let span = crate::trace::span(context.state, context.key, effect);
+    let result = span.scope(Box::pin(perform(context, effect))).await;
+    span.finish(result)
+}
+
 /// Executes the effect and returns the handle of the process that it started, if any.
-pub(super) async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<Handle>> {
+async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<Handle>> {
     let (volume_locks, volumes) = (&context.node.volume_locks, affected_volumes(context, effect)?);
     // With a live guest, wait only briefly: a stop request may arrive meanwhile.
     let _locks = match context.handle {

@@ -1,0 +1,66 @@
+//! Sends a notification by SMTP.
+
+use std::fmt::Display;
+
+use lettre::message::header::ContentType;
+use lettre::message::{Mailbox, Message};
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::client::{Tls, TlsParameters};
+use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
+use novacron_control::monitoring::notify::Notification;
+use novacron_model::{Error, Result};
+use uuid::Uuid;
+
+use crate::delivery::{Target, host};
+use crate::message;
+
+pub(crate) async fn send(target: &Target<'_>, notification: &Notification) -> Result<()> {
+    let (spec, name) = (&target.route.spec, host(&target.url));
+    let tls = || TlsParameters::new(name.to_owned()).map_err(failed);
+    let (tls, port) = match target.url.scheme() {
+        "smtp" => (Tls::Required(tls()?), 587),
+        "smtps" => (Tls::Wrapper(tls()?), 465),
+        _ => (Tls::None, 25),
+    };
+    let servers: Vec<String> = match &target.addresses {
+        Some(addresses) => addresses.iter().map(ToString::to_string).collect(),
+        None => vec![name.to_owned()],
+    };
+    let mail = compose(target, notification)?;
+    let mut last_error = Error::unavailable("the mail server has no address");
+    for server in servers {
+        let mut builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(server)
+            .port(target.url.port().unwrap_or(port))
+            .tls(tls.clone());
+        if let (Some(user), Some(password)) = (&spec.username, &target.password) {
+            builder = builder.credentials(Credentials::new(user.clone(), password.clone()));
+        }
+        let transport = builder.build::<Tokio1Executor>();
+        match transport.send(mail.clone()).await {
+            Ok(_) => return Ok(()),
+            Err(error) => last_error = failed(error),
+        }
+    }
+    Err(last_error)
+}
+
+fn compose(target: &Target<'_>, notification: &Notification) -> Result<Message> {
+    let spec = &target.route.spec;
+    let mailbox = |address: &str| address.parse::<Mailbox>().map_err(failed);
+    let from = mailbox(spec.from.as_deref().unwrap_or_default())?;
+    let id = format!("<{}@{}>", Uuid::now_v7(), from.email.domain());
+    let mut builder = Message::builder()
+        .from(from)
+        .message_id(Some(id))
+        .subject(message::title(notification))
+        .header(ContentType::TEXT_PLAIN);
+    for recipient in &spec.to {
+        builder = builder.to(mailbox(recipient)?);
+    }
+    builder.body(message::text(target, notification)).map_err(failed)
+}
+
+fn failed(error: impl Display) -> Error {
+    let reason: String = error.to_string().chars().filter(|c| !c.is_control()).take(200).collect();
+    Error::unavailable(format!("cannot send e-mail: {reason}"))
+}

@@ -1,0 +1,62 @@
+//! Sends a notification to a webhook, Slack or Alertmanager.
+
+use std::net::SocketAddr;
+
+use novacron_control::monitoring::notify::Notification;
+use novacron_model::monitoring::alert_route::AlertReceiver;
+use novacron_model::{Error, Result};
+use reqwest::Client;
+use reqwest::redirect::Policy;
+
+use crate::delivery::{Target, host};
+use crate::{message, now};
+
+const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
+
+pub(crate) async fn send(target: &Target<'_>, notification: &Notification) -> Result<()> {
+    let (spec, mut url) = (&target.route.spec, target.url.clone());
+    let body = match spec.receiver {
+        AlertReceiver::Slack => message::slack(target, notification),
+        AlertReceiver::Alertmanager => {
+            let prefix = url.path().trim_end_matches('/').trim_end_matches(ALERTMANAGER_PATH);
+            let path = format!("{prefix}{ALERTMANAGER_PATH}");
+            url.set_path(&path);
+            message::alertmanager(target, notification, now())
+        }
+        AlertReceiver::Webhook | AlertReceiver::Email => message::webhook(target, notification),
+    };
+    let request = client(target).await?.post(url).json(&body);
+    let request = match (&spec.username, &target.password) {
+        (Some(user), password) => request.basic_auth(user, password.as_ref()),
+        (None, Some(token)) => request.bearer_auth(token),
+        (None, None) => request,
+    };
+    // The response's body is never read, so a route cannot be used to fetch data.
+    let status = request.send().await.map_err(failed)?.status();
+    if status.is_success() {
+        return Ok(());
+    }
+    let note = if status.is_redirection() { "; redirects are not followed" } else { "" };
+    Err(Error::unavailable(format!("the receiver returned {status}{note}")))
+}
+
+async fn client(target: &Target<'_>) -> Result<Client> {
+    let mut builder = Client::builder()
+        .redirect(Policy::none())
+        .user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION")));
+    if let Some(addresses) = &target.addresses {
+        let addresses: Vec<_> = addresses.iter().map(|ip| SocketAddr::new(*ip, 0)).collect();
+        builder = builder.no_proxy().resolve_to_addrs(host(&target.url), &addresses);
+    }
+    // Building a client reads the host's CA certificates from disk.
+    let built = tokio::task::spawn_blocking(move || builder.build()).await;
+    built.map_err(|error| Error::internal(error.to_string()))?.map_err(failed)
+}
+
+/// The root cause of an error, without the URL, which is a secret.
+fn failed(error: reqwest::Error) -> Error {
+    let error = error.without_url();
+    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
+    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+    Error::unavailable(format!("cannot reach the receiver: {cause}"))
+}

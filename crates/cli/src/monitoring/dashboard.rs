@@ -1,0 +1,45 @@
+//! `novacron dashboard …`
+
+use clap::Args;
+use novacron_model::{Dashboard, Object};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::failure::Result;
+use crate::table::{Column, lines, one_line, text};
+use crate::verbs::{Help, Resource};
+
+impl Resource for Dashboard {
+    const HELP: Help = Help {
+        placeholder: "DASHBOARD",
+        create: "Save a dashboard for the web console",
+        list: "List saved dashboards",
+        set: "Replace the panels of a dashboard, or change its labels",
+        delete: "Delete saved dashboards",
+    };
+    const COLUMNS: &'static [Column<Object<Self>>] = &[
+        Column::NAME,
+        Column::number("Panels", |dashboard| text(&dashboard.status.panels)),
+        Column::AGE,
+        Column::detail("Queries", |dashboard| {
+            let panels = dashboard.spec.panels.iter();
+            lines(panels.map(|panel| one_line(&format!("{}: {}", panel.title, panel.expr))))
+        }),
+        Column::LABELS,
+        Column::OWNER,
+    ];
+    type Create = PanelFlags;
+    type Set = PanelFlags;
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct PanelFlags {
+    /// Chart of a query; may be repeated
+    #[arg(long = "panel", value_name = "TITLE=PROMQL", value_parser = panel)]
+    panels: Vec<Value>,
+}
+
+fn panel(text: &str) -> Result<Value, String> {
+    let (title, expr) = text.split_once('=').ok_or("write TITLE=QUERY")?;
+    Ok(json!({"title": title.trim(), "expr": expr.trim()}))
+}

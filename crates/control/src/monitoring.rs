@@ -1,0 +1,22 @@
+//! Alerting and dashboards: admission, and the decisions of the leader's alerting service.
+//!
+//! ```text
+//!  rule ─▶ findings ─▶ evaluate ─▶ alerts ─▶ silence ─▶ notify ─▶ notifications
+//! ```
+//!
+//! Alerts and the record of what each route has sent are in the store, so a new leader continues
+//! where the old one stopped.
+
+pub mod built_in;
+mod checks;
+mod dashboard;
+pub mod evaluate;
+mod finding;
+pub mod notify;
+pub mod route;
+mod rule;
+pub mod silence;
+mod template;
+mod validate;
+
+pub use finding::Finding;

@@ -1,0 +1,102 @@
+//! The built-in alert rules. The leader stores each as a rule in the default project, where
+//! operators can change its severity and duration or disable it.
+
+use std::collections::BTreeMap;
+
+use novacron_model::monitoring::alert::{AlertScope, Severity};
+use novacron_model::monitoring::alert_rule::{AlertRuleSpec, AlertRuleStatus};
+use novacron_model::tenancy::project;
+use novacron_model::{AlertRule, Meta, Object, Project, ProjectName, Result, Seconds, Time, key};
+use novacron_store::{Snapshot, Txn, object, version};
+use uuid::Uuid;
+
+use super::{Finding, checks};
+
+/// The owner of built-in rules and of alerts, and the actor of their events.
+pub const OWNER: &str = "alerting";
+
+#[derive(Debug, Clone, Copy)]
+pub struct BuiltIn {
+    pub name: &'static str,
+    pub description: &'static str,
+    pub severity: Severity,
+    /// How long the condition must hold before the alert fires.
+    pub pending: Seconds,
+    pub check: Check,
+}
+
+/// How a built-in rule is evaluated.
+#[derive(Debug, Clone, Copy)]
+pub enum Check {
+    /// From the cluster state alone, so that it works without metrics.
+    State(fn(&Snapshot, Time) -> Vec<Finding>),
+    /// As a user's rule. A series with a `project` label also raises an alert in that project.
+    Query { expr: &'static str, summary: &'static str },
+    /// By the `AlertSource` that the daemon registers under the rule's name.
+    Source,
+}
+
+pub const ALL: &[BuiltIn] = &[
+    checks::NODE_DOWN,
+    checks::QUORUM_AT_RISK,
+    checks::POOL_FILLING,
+    checks::CERTIFICATE_EXPIRY,
+    BuiltIn {
+        name: "anomaly",
+        description: "A metric is outside its expected range.",
+        severity: Severity::Warning,
+        pending: Seconds(0),
+        check: Check::Source,
+    },
+];
+
+/// The definition of a stored rule, if it is built in.
+pub fn find(rule: &Object<AlertRule>) -> Option<&'static BuiltIn> {
+    ALL.iter().find(|known| rule.spec.scope == AlertScope::Cluster && known.name == rule.name())
+}
+
+/// Creates the built-in rules that are not stored yet.
+pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid) -> Result<Txn> {
+    let mut txn = Txn::new();
+    if version::active(state.state()) < version::ALERTS {
+        return Ok(txn);
+    }
+    let scope = Some(object::expect::<Project>(state, None, project::DEFAULT)?.meta.uid);
+    let is_missing =
+        |rule: &&BuiltIn| state.get(&key::object::<AlertRule>(scope, rule.name)).is_none();
+    for rule in ALL.iter().filter(is_missing) {
+        let (expr, summary) = match rule.check {
+            Check::Query { expr, summary } => (expr, summary),
+            Check::State(_) | Check::Source => ("", rule.description),
+        };
+        let spec = AlertRuleSpec {
+            scope: AlertScope::Cluster,
+            expr: expr.to_owned(),
+            pending: rule.pending,
+            severity: rule.severity,
+            summary: summary.to_owned(),
+            ..AlertRuleSpec::default()
+        };
+        let project = ProjectName::new(project::DEFAULT)?;
+        let meta = new_meta(rule.name.to_owned(), project, fresh_uid(), now);
+        let rule = Object::<AlertRule> { meta, spec, status: AlertRuleStatus::default() };
+        object::create(&mut txn, scope, &rule, Vec::new())?;
+    }
+    Ok(txn)
+}
+
+/// The metadata of an object that the alerting service creates.
+pub(super) fn new_meta(name: String, project: ProjectName, uid: Uuid, now: Time) -> Meta {
+    Meta {
+        name,
+        project: Some(project),
+        uid,
+        owner: OWNER.to_owned(),
+        revision: 0,
+        generation: 1,
+        created: now,
+        deleting: None,
+        labels: BTreeMap::new(),
+        annotations: BTreeMap::new(),
+    }
+}

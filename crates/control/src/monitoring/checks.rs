@@ -1,0 +1,79 @@
+//! The built-in rules for nodes, quorum, pools and certificates.
+
+use novacron_model::cluster::node::NodeState;
+use novacron_model::monitoring::alert::Severity;
+use novacron_model::{Node, Object, Pool, Seconds, Time};
+use novacron_store::{Snapshot, object};
+
+use super::Finding;
+use super::built_in::{BuiltIn, Check};
+
+const POOL_PERCENT_MAX: u128 = 85;
+
+pub(super) const NODE_DOWN: BuiltIn = BuiltIn {
+    name: "node-down",
+    description: "A node that is not in maintenance has lost its lease.",
+    severity: Severity::Critical,
+    pending: Seconds(0),
+    check: Check::State(lost_nodes),
+};
+
+pub(super) const QUORUM_AT_RISK: BuiltIn = BuiltIn {
+    name: "quorum-at-risk",
+    description: "A voter is unreachable, and the failure of one more would stop the cluster.",
+    severity: Severity::Critical,
+    pending: Seconds(30),
+    check: Check::Source,
+};
+
+pub(super) const POOL_FILLING: BuiltIn = BuiltIn {
+    name: "pool-filling",
+    description: "A pool is at least 85 % full.",
+    severity: Severity::Warning,
+    pending: Seconds(300),
+    check: Check::State(full_pools),
+};
+
+pub(super) const CERTIFICATE_EXPIRY: BuiltIn = BuiltIn {
+    name: "certificate-expiry",
+    description: "The TLS certificate of a node's API expires within 21 days.",
+    severity: Severity::Warning,
+    pending: Seconds(0),
+    check: Check::Source,
+};
+
+fn lost_nodes(state: &Snapshot, _now: Time) -> Vec<Finding> {
+    let is_down = |node: &&Object<Node>| {
+        matches!(node.status.state, NodeState::Lost | NodeState::Fenced)
+            && node.status.maintenance.is_none()
+    };
+    let finding = |node: &Object<Node>| {
+        Finding::new(format!("node \"{}\" is down", node.name())).label("node", node.name())
+    };
+    object::list::<Node>(state, None).iter().filter(is_down).map(finding).collect()
+}
+
+fn full_pools(state: &Snapshot, _now: Time) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for pool in object::list::<Pool>(state, None) {
+        for report in pool.status.nodes.iter().filter(|report| report.usage.error.is_none()) {
+            let (total, free) = (report.usage.total, report.usage.free);
+            let used = u128::from(total.0.saturating_sub(free.0)) * 100;
+            let percent = used.checked_div(u128::from(total.0)).unwrap_or(0);
+            if percent < POOL_PERCENT_MAX {
+                continue;
+            }
+            let (name, node) = (pool.name(), &report.node);
+            let usage = format!("is {percent} % full, with {free} free");
+            // Every node reports a shared pool; equal labels make one alert of them.
+            let finding = if pool.spec.shared {
+                Finding::new(format!("pool \"{name}\" {usage}"))
+            } else {
+                Finding::new(format!("pool \"{name}\" on node \"{node}\" {usage}"))
+                    .label("node", node)
+            };
+            findings.push(finding.label("pool", name));
+        }
+    }
+    findings
+}

@@ -1,0 +1,323 @@
+//! Turns the findings of a rule into alerts, and keeps stored alerts up to date.
+//!
+//! ```text
+//!  pending ─┬─ holds for the rule's `for` ─▶ firing ─▶ resolved ─▶ deleted after `RETENTION`
+//!           └─ ends earlier ─▶ deleted
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use novacron_model::monitoring::alert::{
+    AlertEvaluation, AlertScope, AlertSpec, AlertState, AlertStatus, NAME_LABEL, SEVERITY_LABEL,
+    Severity,
+};
+use novacron_model::request::Draft;
+use novacron_model::tenancy::project;
+use novacron_model::{
+    Alert, AlertRule, Error, Level, Object, ObjectRef, Project, ProjectName, Result, Seconds,
+    Silence, Time, key,
+};
+use novacron_store::{Snapshot, Txn, object};
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+
+use super::built_in::{OWNER, new_meta};
+use super::{Finding, silence, validate};
+use crate::admission::{
+    Admitted, ProjectRef, Request, Resource, require_unchanged, require_unchanged_record,
+};
+use crate::events::{self, EventDraft};
+use crate::index::row;
+
+/// The index of a rule's alerts, by the rule's uid.
+const RULE_INDEX: &str = "alert-rule";
+const SECTION: &str = "evaluation";
+/// Unresolved alerts per rule and scope. As many resolved ones are kept.
+pub const ALERTS_MAX: usize = 100;
+/// Unresolved and resolved alerts per project, not counting those of cluster rules.
+const PROJECT_ALERTS_MAX: usize = 1000;
+const LABELS_MAX: usize = 24;
+/// How long a resolved alert is kept. It exceeds the longest group wait and interval of a route.
+const RETENTION: Seconds = Seconds(3600);
+/// The minimum time between changes of a summary, which often contains a changing value.
+const SUMMARY_INTERVAL: Seconds = Seconds(300);
+
+impl Resource for Alert {
+    fn create(_request: &mut Request<'_>, _draft: Draft<Self>) -> Result<Admitted> {
+        Err(Error::conflict("alerts are raised by alert rules and cannot be created"))
+    }
+}
+
+/// The result of evaluating a rule once.
+#[derive(Debug, Clone, Default)]
+pub struct Outcome {
+    pub findings: Vec<Finding>,
+    /// Findings may be missing, so no alert ends.
+    pub partial: bool,
+    /// The problem to show in the rule's status.
+    pub error: Option<String>,
+}
+
+/// An alert that should exist.
+struct Wanted {
+    project: String,
+    spec: AlertSpec,
+    summary: String,
+}
+
+/// The project, whether the scope is the cluster, and the fingerprint.
+type Identity = (String, bool, String);
+
+fn identity(project: &str, spec: &AlertSpec) -> Identity {
+    (project.to_owned(), spec.scope == AlertScope::Cluster, spec.fingerprint.clone())
+}
+
+/// Applies the outcome of an evaluation to the rule's alerts.
+pub fn apply(
+    state: &Snapshot,
+    rule: &Object<AlertRule>,
+    outcome: &Outcome,
+    now: Time,
+    fresh_uid: &mut dyn FnMut() -> Uuid,
+) -> Result<Txn> {
+    let (mut txn, mut wanted) = (Txn::new(), wanted_alerts(rule, &outcome.findings));
+    let stored = object::indexed::<Alert>(state, RULE_INDEX, &rule.meta.uid.to_string());
+    // The number of unresolved alerts, in projects and for the cluster.
+    let mut counts = [0; 2];
+    for alert in stored.iter().filter(|alert| alert.status.state != AlertState::Resolved) {
+        let project = alert.meta.project.as_ref().map_or("", ProjectName::as_str);
+        match wanted.remove(&identity(project, &alert.spec)) {
+            Some(current) => advance(&mut txn, state, rule, alert, current.summary, now)?,
+            None if outcome.partial => {}
+            None => {
+                end(&mut txn, state, alert, now)?;
+                continue;
+            }
+        }
+        counts[usize::from(alert.spec.scope == AlertScope::Cluster)] += 1;
+    }
+    let scope = Some(ProjectRef::of(state, rule)?.uid);
+    let (mut error, mut free) = (outcome.error.clone(), free_slots(state, rule, scope));
+    let silences = if wanted.is_empty() { Vec::new() } else { object::list(state, None) };
+    for alert in wanted.into_values() {
+        let count = &mut counts[usize::from(alert.spec.scope == AlertScope::Cluster)];
+        if *count >= ALERTS_MAX || free == 0 {
+            error = Some(format!(
+                "some alerts were dropped: the limits are {ALERTS_MAX} per rule and \
+                 {PROJECT_ALERTS_MAX} per project; aggregate the query"
+            ));
+            continue;
+        }
+        (*count, free) = (*count + 1, free - 1);
+        raise(&mut txn, state, rule, alert, &silences, fresh_uid(), now)?;
+    }
+    let rule_key = key::object::<AlertRule>(scope, rule.name());
+    if object::section::<Option<String>>(state, &rule_key, "error")?.flatten() != error {
+        object::put_section(&mut txn, state, &rule_key, "error", &error, Vec::new())?;
+    }
+    if !txn.is_empty() {
+        require_unchanged(&mut txn, scope, rule);
+        // Every change writes this record, so a deposed leader cannot raise an alert again.
+        require_unchanged_record(&mut txn, state, &key::section(&rule_key, "changed"));
+        object::put_section(&mut txn, state, &rule_key, "changed", &now, Vec::new())?;
+    }
+    Ok(txn)
+}
+
+/// How many more alerts the rule's project may have.
+fn free_slots(state: &Snapshot, rule: &Object<AlertRule>, project: Option<Uuid>) -> usize {
+    if rule.spec.scope == AlertScope::Cluster {
+        return usize::MAX;
+    }
+    let prefix = key::prefix::<Alert>(project);
+    let specs = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
+    PROJECT_ALERTS_MAX.saturating_sub(specs.count())
+}
+
+fn wanted_alerts(rule: &Object<AlertRule>, findings: &[Finding]) -> BTreeMap<Identity, Wanted> {
+    let own = rule.meta.project.as_ref().map_or(project::DEFAULT, ProjectName::as_str);
+    let mut wanted = BTreeMap::new();
+    for finding in findings {
+        let spec = spec_of(rule, finding);
+        let mut add = |project: &str, scope, summary: &str| {
+            let spec = AlertSpec { scope, ..spec.clone() };
+            let (project, summary) = (project.to_owned(), clip(summary, validate::TEXT_BYTES_MAX));
+            wanted.entry(identity(&project, &spec)).or_insert(Wanted { project, spec, summary });
+        };
+        add(own, rule.spec.scope, &finding.summary);
+        if let Some(project) = &finding.project {
+            let summary = finding.tenant_summary.as_ref().unwrap_or(&finding.summary);
+            add(project, AlertScope::Project, summary);
+        }
+    }
+    wanted
+}
+
+fn spec_of(rule: &Object<AlertRule>, finding: &Finding) -> AlertSpec {
+    let own = finding.labels.iter().filter(|(name, _)| validate::is_label_name(name));
+    let mut labels: BTreeMap<String, String> = own
+        .take(LABELS_MAX)
+        .chain(&rule.spec.labels)
+        .map(|(name, value)| (name.clone(), clip(value, validate::LABEL_BYTES_MAX)))
+        .collect();
+    labels.insert(NAME_LABEL.to_owned(), rule.name().to_owned());
+    labels.insert(SEVERITY_LABEL.to_owned(), rule.spec.severity.as_str().to_owned());
+    if let (AlertScope::Project, Some(project)) = (rule.spec.scope, &rule.meta.project) {
+        labels.insert("project".to_owned(), project.to_string());
+    }
+    AlertSpec {
+        scope: rule.spec.scope,
+        rule: rule.name().to_owned(),
+        rule_uid: rule.meta.uid,
+        severity: rule.spec.severity,
+        fingerprint: fingerprint(&labels),
+        labels,
+    }
+}
+
+/// 16 hex digits that identify a set of labels.
+pub(super) fn fingerprint(labels: &BTreeMap<String, String>) -> String {
+    let mut hash = Sha256::new();
+    for (name, value) in labels {
+        hash.update(format!("{name}\0{value}\0"));
+    }
+    let digest = hash.finalize();
+    format!("{:016x}", digest[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)))
+}
+
+/// One line of at most `limit` bytes.
+fn clip(text: &str, limit: usize) -> String {
+    text[..text.floor_char_boundary(limit)].replace(char::is_control, " ")
+}
+
+fn raise(
+    txn: &mut Txn,
+    state: &Snapshot,
+    rule: &Object<AlertRule>,
+    wanted: Wanted,
+    silences: &[Object<Silence>],
+    uid: Uuid,
+    now: Time,
+) -> Result<()> {
+    let Some(project) = object::get::<Project>(state, None, &wanted.project)? else {
+        return Ok(());
+    };
+    require_unchanged(txn, None, &project);
+    let stem = &rule.name()[..rule.name().len().min(50)];
+    let name = format!("{stem}-{}", &uid.simple().to_string()[24..]);
+    let meta = new_meta(name, ProjectName::new(wanted.project)?, uid, now);
+    let evaluation = AlertEvaluation {
+        summary: wanted.summary,
+        updated: now,
+        fired: (rule.spec.pending.0 == 0).then_some(now),
+        resolved: None,
+        silenced_by: silence::matching(silences, meta.project.as_ref(), &wanted.spec, now),
+    };
+    let alert = Object::<Alert> { meta, spec: wanted.spec, status: AlertStatus::default() };
+    object::create(txn, Some(project.meta.uid), &alert, vec![row(RULE_INDEX, &rule.meta.uid)])?;
+    write(txn, state, &alert, &evaluation, now)
+}
+
+/// Updates an alert whose condition still holds.
+fn advance(
+    txn: &mut Txn,
+    state: &Snapshot,
+    rule: &Object<AlertRule>,
+    alert: &Object<Alert>,
+    summary: String,
+    now: Time,
+) -> Result<()> {
+    let old = &alert.status.evaluation;
+    // If the clock was set back, the alert fires now and not late by that amount.
+    let has_passed = |since: Time, duration| now < since || now >= since.plus(duration);
+    let fires = old.fired.is_none() && has_passed(alert.meta.created, rule.spec.pending);
+    if fires || (summary != old.summary && has_passed(old.updated, SUMMARY_INTERVAL)) {
+        let fired = old.fired.or(fires.then_some(now));
+        let evaluation = AlertEvaluation { summary, updated: now, fired, ..old.clone() };
+        write(txn, state, alert, &evaluation, now)?;
+    }
+    Ok(())
+}
+
+/// Resolves a firing alert, or deletes a pending one.
+fn end(txn: &mut Txn, state: &Snapshot, alert: &Object<Alert>, now: Time) -> Result<()> {
+    if alert.status.state == AlertState::Pending {
+        return delete(txn, state, alert);
+    }
+    let evaluation = AlertEvaluation { resolved: Some(now), ..alert.status.evaluation.clone() };
+    write(txn, state, alert, &evaluation, now)
+}
+
+fn delete(txn: &mut Txn, state: &Snapshot, alert: &Object<Alert>) -> Result<()> {
+    object::remove(txn, state, Some(ProjectRef::of(state, alert)?.uid), alert);
+    Ok(())
+}
+
+/// Stores an alert's evaluation, with an event if it fires or resolves.
+fn write(
+    txn: &mut Txn,
+    state: &Snapshot,
+    alert: &Object<Alert>,
+    new: &AlertEvaluation,
+    now: Time,
+) -> Result<()> {
+    let alert_key = key::object::<Alert>(Some(ProjectRef::of(state, alert)?.uid), alert.name());
+    require_unchanged_record(txn, state, &key::section(&alert_key, SECTION));
+    object::put_section(txn, state, &alert_key, SECTION, new, Vec::new())?;
+    let old = &alert.status.evaluation;
+    let (kind, verb, level) = match alert.spec.severity {
+        _ if new.resolved != old.resolved => ("alert.resolved", "resolved", Level::Info),
+        _ if new.fired == old.fired => return Ok(()),
+        Severity::Info => ("alert.fired", "fired", Level::Info),
+        Severity::Warning => ("alert.fired", "fired", Level::Warning),
+        Severity::Critical => ("alert.fired", "fired", Level::Error),
+    };
+    // An event without a project is hidden from the tenants of the default project.
+    let project = alert.meta.project.clone().filter(|_| alert.spec.scope == AlertScope::Project);
+    let object = Some(ObjectRef { project, ..alert.reference() });
+    let text = format!("alert \"{}\" {verb}: {}", alert.spec.rule, new.summary);
+    events::note(txn, now, EventDraft { actor: OWNER, level, kind, object, text })
+}
+
+/// Ends the alerts of deleted and disabled rules, applies silences, and deletes old alerts.
+pub fn maintain(state: &Snapshot, now: Time) -> Result<Txn> {
+    let (mut txn, mut alerts) = (Txn::new(), object::list::<Alert>(state, None));
+    if alerts.is_empty() {
+        return Ok(txn);
+    }
+    let rules = object::list::<AlertRule>(state, None);
+    let enabled: BTreeSet<Uuid> =
+        rules.iter().filter(|rule| !rule.spec.disabled).map(|rule| rule.meta.uid).collect();
+    let silences = object::list::<Silence>(state, None);
+    let mut kept = BTreeMap::<Uuid, usize>::new();
+    alerts.sort_by_key(|alert| std::cmp::Reverse(alert.status.evaluation.resolved));
+    for alert in &alerts {
+        let old = &alert.status.evaluation;
+        if let Some(resolved) = old.resolved {
+            let count = kept.entry(alert.spec.rule_uid).or_default();
+            *count += 1;
+            if *count > 2 * ALERTS_MAX || now >= resolved.plus(RETENTION) {
+                delete(&mut txn, state, alert)?;
+            }
+        } else if enabled.contains(&alert.spec.rule_uid) {
+            let project = alert.meta.project.as_ref();
+            let silenced_by = silence::matching(&silences, project, &alert.spec, now);
+            if silenced_by != old.silenced_by {
+                write(
+                    &mut txn,
+                    state,
+                    alert,
+                    &AlertEvaluation { silenced_by, ..old.clone() },
+                    now,
+                )?;
+            }
+        } else {
+            end(&mut txn, state, alert, now)?;
+        }
+        // The next pass continues, so that the transaction stays small.
+        if txn.preconditions.len() >= 2 * ALERTS_MAX {
+            break;
+        }
+    }
+    Ok(txn)
+}

@@ -1,0 +1,148 @@
+//! What alerting needs to know about each host: its addresses, which the routes of projects must
+//! not reach, and when its certificate expires.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::{Method, Response};
+use novacron_alerting::guard::{Hosts, local_addresses};
+use novacron_alerting::{AlertSource, Finding};
+use novacron_cluster::route::{self, Callers, Route};
+use novacron_cluster::{Member, PeerCaller, clock};
+use novacron_model::{Member as MemberKind, Object, Result, Seconds, Time};
+use novacron_raft::transport::{Body, full};
+use novacron_store::object;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+
+const ROUTE: &str = "host-facts";
+const FACTS_BYTES_MAX: usize = 256 << 10;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
+const EXPIRY_WARNING: Seconds = Seconds(21 * 86_400);
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Facts {
+    addresses: Vec<IpAddr>,
+    certificate_expires: Option<Time>,
+}
+
+/// Reports this host's facts to replicas.
+pub struct LocalHost {
+    pub certificate_expires: Option<Time>,
+}
+
+impl LocalHost {
+    fn facts(&self) -> Facts {
+        let addresses = local_addresses().unwrap_or_default();
+        Facts { addresses, certificate_expires: self.certificate_expires }
+    }
+}
+
+#[async_trait]
+impl Route for LocalHost {
+    fn name(&self) -> &'static str {
+        ROUTE
+    }
+
+    fn method(&self) -> Method {
+        Method::GET
+    }
+
+    fn callers(&self) -> Callers {
+        Callers::Replicas
+    }
+
+    async fn handle(&self, _: PeerCaller, _: &str, _: Incoming) -> Response<Body> {
+        Response::new(full(serde_json::to_vec(&self.facts()).unwrap_or_default()))
+    }
+}
+
+/// The facts of all members. Those of an unreachable member are the last ones that it reported.
+pub struct HostDirectory {
+    member: Arc<Member>,
+    local: Arc<LocalHost>,
+    /// By member name, with the time of the latest request.
+    known: Mutex<BTreeMap<String, (Instant, Facts)>>,
+}
+
+impl HostDirectory {
+    pub fn new(member: Arc<Member>, local: Arc<LocalHost>) -> Self {
+        Self { member, local, known: Mutex::default() }
+    }
+
+    async fn current(&self) -> Vec<(String, Facts)> {
+        let state = self.member.peers.snapshot();
+        let members = state.map(|it| object::list::<MemberKind>(&it, None)).unwrap_or_default();
+        let mut known = self.known.lock().await;
+        known.retain(|name, _| members.iter().any(|member| member.name() == name));
+        let mut requests = Vec::new();
+        for member in &members {
+            let entry = known.get(member.name());
+            if entry.is_none_or(|(asked, _)| asked.elapsed() >= REFRESH_INTERVAL) {
+                requests.push(self.refresh(member, entry.map(|(_, facts)| facts.clone())));
+            }
+        }
+        for (name, facts) in join_all(requests).await {
+            known.insert(name, (Instant::now(), facts));
+        }
+        known.iter().map(|(name, (_, facts))| (name.clone(), facts.clone())).collect()
+    }
+
+    async fn refresh(&self, member: &Object<MemberKind>, old: Option<Facts>) -> (String, Facts) {
+        let name = member.name().to_owned();
+        if member.spec.number == self.member.number {
+            return (name, self.local.facts());
+        }
+        let (reported, resolved) = tokio::join!(
+            tokio::time::timeout(REQUEST_TIMEOUT, self.fetch(&name)),
+            tokio::time::timeout(REQUEST_TIMEOUT, tokio::net::lookup_host(&member.spec.address)),
+        );
+        let mut facts = reported.ok().flatten().or(old).unwrap_or_default();
+        // The advertised address may belong to a NAT gateway, and is known without a response.
+        if let Ok(Ok(advertised)) = resolved {
+            facts.addresses.extend(advertised.map(|address| address.ip()));
+        }
+        facts.addresses.sort_unstable();
+        facts.addresses.dedup();
+        (name, facts)
+    }
+
+    async fn fetch(&self, node: &str) -> Option<Facts> {
+        let path = route::path(ROUTE);
+        let response = self.member.peers.request(node, Method::GET, &path, full("")).await.ok()?;
+        let body = Limited::new(response.into_body(), FACTS_BYTES_MAX).collect().await.ok()?;
+        serde_json::from_slice(&body.to_bytes()).ok()
+    }
+}
+
+#[async_trait]
+impl Hosts for HostDirectory {
+    async fn addresses(&self) -> Vec<IpAddr> {
+        self.current().await.into_iter().flat_map(|(_, facts)| facts.addresses).collect()
+    }
+}
+
+#[async_trait]
+impl AlertSource for HostDirectory {
+    async fn findings(&self) -> Result<Vec<Finding>> {
+        let limit = clock::now().plus(EXPIRY_WARNING);
+        let mut findings = Vec::new();
+        for (node, facts) in self.current().await {
+            if let Some(expires) = facts.certificate_expires.filter(|expires| *expires < limit) {
+                let summary = format!(
+                    "the API certificate of node \"{node}\" is valid until {expires}; replace it \
+                     and restart the daemon"
+                );
+                findings.push(Finding::new(summary).label("node", node));
+            }
+        }
+        Ok(findings)
+    }
+}
