@@ -11,6 +11,7 @@ use novacron_model::cluster::keyring;
 use novacron_model::cluster::node::Cell;
 use novacron_model::compute::vm::CloudInit;
 use novacron_model::{Bytes, Error, Keyring, Member, Name, Result, Secret, Time};
+use novacron_network::driver::NetworkDriver;
 use novacron_store::{Key, Snapshot, object, version};
 use uuid::Uuid;
 
@@ -24,6 +25,7 @@ pub struct AgentConfig {
     pub node: Name,
     pub hypervisor: Arc<dyn Hypervisor>,
     pub pools: Arc<dyn Pools>,
+    pub network: Arc<dyn NetworkDriver>,
     pub peers: Arc<dyn PeerClient>,
     pub cidata: Arc<dyn Cidata>,
     pub secrets: Arc<dyn Secrets>,

@@ -42,6 +42,7 @@ pub use config::{
     AgentConfig, Cidata, CidataRequest, Clock, HostFacts, PeerClient, Secrets, Timing,
 };
 pub use node::NODE_SPAN;
+pub use novacron_network::driver::SimulatedNetworks;
 pub use storage::pool::{ByteStream, Content, Opening, Pool, Pools};
 
 use node::Node;

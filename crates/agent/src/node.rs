@@ -21,6 +21,7 @@ use crate::compute::migration_transport::Transfers;
 use crate::compute::vm_log::VmLogs;
 use crate::config::AgentConfig;
 use crate::monitoring::metrics::MetricsCollector;
+use crate::network::data_path::DataPath;
 use crate::progress::ProgressTracker;
 use crate::progress::remote::RemoteProgress;
 use crate::storage::pool::{Pool, opening};
@@ -48,6 +49,7 @@ pub(crate) struct Node {
     pub vm_logs: VmLogs,
     pub actors: Arc<Actors>,
     pub uploads: Uploads,
+    pub data_path: DataPath,
     pub metrics: MetricsCollector,
     pub volume_locks: VolumeLocks,
     pub baseline: BaselineCache,
@@ -79,6 +81,7 @@ impl Node {
             vm_logs,
             actors: Arc::default(),
             uploads: Uploads::default(),
+            data_path: DataPath::default(),
             metrics: MetricsCollector::default(),
             volume_locks: VolumeLocks::default(),
             baseline: BaselineCache::default(),

@@ -98,6 +98,18 @@ pub enum Command {
     /// Manage load balancers
     #[command(subcommand, alias = "load-balancer")]
     Lb(Box<network::balancer::BalancerCommand>),
+    /// Manage security groups, the firewall rules of NICs
+    #[command(subcommand)]
+    SecurityGroup(network::security_group::SecurityGroupCommand),
+    /// Manage floating IPs and their port forwards
+    #[command(subcommand)]
+    FloatingIp(network::floating_ip::FloatingIpCommand),
+    /// Manage the pools of external addresses for floating IPs
+    #[command(subcommand)]
+    AddressPool(StandardCommand<novacron_model::AddressPool>),
+    /// List the addresses and security groups of NICs
+    #[command(subcommand)]
+    Port(network::port::PortCommand),
     /// Manage affinity and anti-affinity placement groups
     #[command(subcommand)]
     Group(verbs::RenamableCommand<novacron_model::Group>),
@@ -264,6 +276,10 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Image(command) => storage::image::run(&session, command).await,
         Command::Network(command) => command.run(&session).await,
         Command::Lb(command) => Box::pin(command.run(&session)).await,
+        Command::SecurityGroup(command) => network::security_group::run(&session, command).await,
+        Command::FloatingIp(command) => network::floating_ip::run(&session, command).await,
+        Command::AddressPool(command) => command.run(&session).await,
+        Command::Port(command) => network::port::run(&session, command).await,
         Command::Group(command) => command.run(&session).await,
         Command::Template(command) => command.run(&session).await,
         Command::ScalingGroup(command) => command.run(&session).await,

@@ -1,21 +1,30 @@
 //! `novacron network …`
 
+mod address_pool;
 pub(crate) mod balancer;
+pub mod floating_ip;
+pub mod nic;
+pub mod port;
+pub mod security_group;
 
 use clap::Args;
-use novacron_model::network::NetworkKind;
-use novacron_model::{Network, Object};
+use novacron_model::network::{Cidr, NetworkKind};
+use novacron_model::{Kind, Network, Object};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::failure::Result;
+use crate::args::{put, typed};
+use crate::client::ApiRequest;
+use crate::failure::{Failure, Result};
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
 use crate::table::{Column, labels, lines, text};
 use crate::verbs::{Help, NoFlags, Resource};
 
 impl Resource for Network {
     const HELP: Help = Help {
         placeholder: "NETWORK",
-        create: "Create a user-mode (NAT) network with port forwarding, or a bridged network",
+        create: "Create a managed network with --subnet, a bridged one, or a user-mode (NAT) one",
         list: "List networks",
         set: "Change the labels of a network",
         delete: "Delete unused networks",
@@ -25,7 +34,15 @@ impl Resource for Network {
         Column::new("State", |network| text(&network.status.state)),
         Column::detail("Reason", |network| text(&network.status.reason)),
         Column::new("Kind", |network| text(&network.spec.kind)),
+        Column::new("Subnet", |network| text(&network.spec.subnet)),
+        Column::detail("IPv6 subnet", |network| text(&network.spec.subnet6)),
+        Column::detail("MTU", |network| text(&network.spec.mtu)),
+        Column::detail("Gateway", |network| {
+            text(&network.status.gateway.as_ref().map(|gateway| &gateway.node))
+        }),
         Column::new("Bridge", |network| text(&network.spec.bridge)),
+        Column::detail("VLAN", |network| text(&network.spec.vlan)),
+        Column::detail("Filtered", |network| text(&network.spec.is_filtered())),
         Column::new("Nodes ready", ready),
         Column::detail("Nodes", nodes),
         Column::new("Labels", labels),
@@ -37,10 +54,22 @@ impl Resource for Network {
     type Set = NoFlags;
 
     fn create_spec(flags: &CreateFlags) -> Result<Value> {
-        Ok(match &flags.bridge {
-            Some(bridge) => json!({"kind": "bridge", "bridge": bridge}),
-            None => json!({"kind": "user"}),
-        })
+        let mut spec = match (&flags.bridge, flags.subnets.is_empty()) {
+            (Some(bridge), _) => json!({"kind": "bridge", "bridge": bridge}),
+            (None, false) => json!({"kind": "managed"}),
+            (None, true) => json!({"kind": "user"}),
+        };
+        for subnet in &flags.subnets {
+            let field = if subnet.is_ipv4() { "subnet" } else { "subnet6" };
+            if spec.get(field).is_some() {
+                return Err(Failure::usage("a network has one IPv4 and at most one IPv6 subnet"));
+            }
+            spec[field] = json!(subnet);
+        }
+        put(&mut spec, "mtu", flags.mtu);
+        put(&mut spec, "vlan", flags.vlan);
+        put(&mut spec, "filter", flags.filter.then_some(true));
+        Ok(spec)
     }
 }
 
@@ -49,6 +78,32 @@ pub struct CreateFlags {
     /// Linux bridge on the nodes to attach guests to (br0); the daemon must run as root
     #[arg(long)]
     bridge: Option<String>,
+    /// VLAN tag of the guests' frames on the bridge (1 to 4094)
+    #[arg(long, value_name = "TAG", requires = "bridge")]
+    vlan: Option<u16>,
+    /// Block spoofing on the bridge, and allow security groups and bandwidth limits
+    #[arg(long, requires = "bridge")]
+    filter: bool,
+    /// IPv4 subnet of a managed network (10.10.0.0/24); repeat it to add an IPv6 /64
+    #[arg(long = "subnet", value_name = "CIDR", value_parser = typed::<Cidr>)]
+    #[arg(conflicts_with = "bridge")]
+    subnets: Vec<Cidr>,
+    /// MTU of a managed network, 50 less than that between the nodes [default: 1450]
+    #[arg(long, value_name = "BYTES", requires = "subnets")]
+    mtu: Option<u32>,
+}
+
+/// Patches an object's spec, unless the object has changed since it was read.
+async fn patch_spec<K: Kind>(
+    session: &Session,
+    noun: &ResourceKind<K>,
+    read: &Object<K>,
+    spec: Value,
+) -> Result<Value> {
+    let patch = Value::Object([("spec".to_owned(), spec)].into_iter().collect());
+    let call = ApiRequest::patch(noun.path(&session.project, read.name()), &patch)
+        .header(http::header::IF_MATCH, format!("\"{}\"", read.meta.revision));
+    Ok(session.client.call(call).await?.value)
 }
 
 /// Counts the nodes where the network is ready, out of those that have reported.

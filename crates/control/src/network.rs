@@ -1,36 +1,75 @@
 //! Admission of networks. A network can be deleted once no VM has a NIC on it.
 
+mod address_pool;
+mod allocate;
 pub(crate) mod balancer;
+pub mod floating_ip;
+pub(crate) mod nic;
+pub(crate) mod port;
+pub(crate) mod routing;
+mod security_group;
 
+use novacron_model::network::routing::{SEGMENT, Segment};
+use novacron_model::network::{NetworkKind, addressing};
 use novacron_model::request::Draft;
-use novacron_model::{Error, Network, Object, Result, network};
-use novacron_store::{Precondition, Txn};
+use novacron_model::tenancy::quota::{QuotaResource, QuotaSpec};
+use novacron_model::{Code, Error, Name, Network, Object, Project, Result, key, network};
+use novacron_store::version::MANAGED_NETWORKS;
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
-    Admitted, DeleteOptions, Request, Resource, display_keys, immutable_field, project_row,
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, display_keys, immutable_field,
+    project_row,
 };
-use crate::index::{self, row};
+use crate::cluster::member::version;
+use crate::index::{self, OPEN, row};
+
+/// Index of taken addresses: `NETWORK_UID/ADDRESS` on ports, `ADDRESS` on floating IPs.
+const ADDRESS: &str = "address";
+/// Index of floating IPs by the uid of their pool.
+const ADDRESS_POOL: &str = "address-pool";
+/// Index of ports by the uids of their security groups.
+const SECURITY_GROUP: &str = "security-group";
+/// Index of managed networks by their number, and of all of them under [`OPEN`].
+const NUMBER: &str = "network-number";
+/// Index of managed networks by their gateway node; the value is empty without one.
+const GATEWAY_INDEX: &str = "gateway";
 
 impl Resource for Network {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         draft.spec.check()?;
+        if draft.spec.has_ports() {
+            let feature = "a managed, tagged or filtered network";
+            version::require(request.state, MANAGED_NETWORKS, feature)?;
+        }
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let network =
             Object::<Self> { meta, spec: draft.spec, status: network::NetworkStatus::default() };
         request.put_new(&mut txn, &network, vec![project_row(&request.project_ref()?)])?;
+        if network.spec.kind == NetworkKind::Managed {
+            assign_number(request, &mut txn, &network)?;
+        }
         Ok(Admitted::done(txn))
     }
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
-        if old.spec.kind != new.spec.kind {
-            return Err(immutable_field("spec.kind"));
+        let (old, new) = (&old.spec, &new.spec);
+        let fields = [
+            ("spec.kind", old.kind == new.kind),
+            ("spec.bridge", old.bridge == new.bridge),
+            ("spec.vlan", old.vlan == new.vlan),
+            ("spec.filter", old.filter == new.filter),
+            ("spec.subnet", old.subnet == new.subnet),
+            ("spec.subnet6", old.subnet6 == new.subnet6),
+            ("spec.mtu", old.mtu == new.mtu),
+        ];
+        match fields.into_iter().find(|(_, same)| !same) {
+            Some((field, _)) => {
+                Err(immutable_field(field).hint("create another network, and move the NICs to it"))
+            }
+            None => Ok(()),
         }
-        if old.spec.bridge != new.spec.bridge {
-            return Err(immutable_field("spec.bridge")
-                .hint("create another network, and move the NICs to it"));
-        }
-        Ok(())
     }
 
     fn delete(
@@ -53,4 +92,51 @@ impl Resource for Network {
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }
+}
+
+/// The keys of all managed networks.
+pub(crate) fn managed_networks(state: &Snapshot) -> Vec<Key> {
+    state.indexed(NUMBER, OPEN, "")
+}
+
+/// The network of NICs that name none: the project's default if it exists, otherwise `user`.
+pub(crate) fn default_of(state: &Snapshot, project: &ProjectRef) -> Result<Name> {
+    let found = object::get::<Project>(state, None, project.name.as_str())?;
+    let chosen = found.and_then(|found| found.spec.default_network).filter(|name| {
+        state.get(&key::object::<Network>(Some(project.uid), name.as_str())).is_some()
+    });
+    chosen.map_or_else(|| Name::new(network::DEFAULT), Ok)
+}
+
+/// Rejects quotas on network resources while an older member could not read them.
+pub(crate) fn check_quota_version(state: &Snapshot, spec: &QuotaSpec) -> Result<()> {
+    let added = [
+        QuotaResource::Addresses,
+        QuotaResource::FloatingIps,
+        QuotaResource::SecurityGroups,
+        QuotaResource::SecurityRules,
+    ];
+    if spec.hard.keys().chain(spec.soft.keys()).any(|resource| added.contains(resource)) {
+        version::require(state, MANAGED_NETWORKS, "a quota of addresses or security groups")?;
+    }
+    Ok(())
+}
+
+/// The number of a managed network.
+fn number(state: &Snapshot, network_key: &str) -> Result<Option<u16>> {
+    Ok(object::section::<Segment>(state, network_key, SEGMENT)?.map(|segment| segment.number))
+}
+
+fn assign_number(request: &Request<'_>, txn: &mut Txn, network: &Object<Network>) -> Result<()> {
+    let free = allocate::candidates(network.meta.uid, addressing::NUMBER_MAX.into())
+        .filter_map(|candidate| u16::try_from(candidate + 1).ok())
+        .find(|number| allocate::is_free(request.state, &row(NUMBER, number)));
+    let Some(number) = free else {
+        let message = format!("the cluster has {} managed networks", addressing::NUMBER_MAX);
+        return Err(Error::new(Code::Exhausted, message).hint("delete unused networks"));
+    };
+    txn.preconditions.push(Precondition::NoIndex(NUMBER.to_owned(), number.to_string()));
+    let network_key = key::object::<Network>(request.scope::<Network>(), network.name());
+    let rows = vec![row(NUMBER, &number), row(NUMBER, OPEN)];
+    object::put_section(txn, request.state, &network_key, SEGMENT, &Segment { number }, rows)
 }

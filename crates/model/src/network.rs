@@ -1,11 +1,22 @@
 //! Networks that NICs plug into.
 
+pub mod address_pool;
+pub mod addressing;
 pub mod balancer;
+mod cidr;
+pub mod floating_ip;
+pub mod port;
+pub mod routing;
+pub mod security_group;
+mod validate;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use uuid::Uuid;
 
-use crate::error::{Error, Result};
+pub use cidr::Cidr;
+use routing::{NetworkGateway, Segment};
+
 use crate::kind::{
     AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
     Visibility, WriteCheck,
@@ -19,8 +30,21 @@ pub const DEFAULT: &str = "user";
 /// Prefix of the per-node status sections: `nodes/NODE`.
 pub const NODES: &str = "nodes";
 
-/// Maximum length of a Linux interface name in bytes (`IFNAMSIZ` without the final zero).
-const LINK_NAME_MAX: usize = 15;
+/// The default MTU of a managed network: Ethernet's 1500 bytes less the VXLAN headers.
+pub const DEFAULT_MTU: u32 = 1450;
+
+/// Index of ports and floating IPs by network uid. Set on port specs and `floating-ip#binding`.
+pub const ATTACHED_INDEX: &str = "attached-to-network";
+/// Index of ports by VM uid.
+pub const PORT_VM_INDEX: &str = "port-of-vm";
+/// The index of [`access_row`].
+pub const ACCESS_INDEX: &str = "network-access";
+
+/// An index row that makes a node set up a managed network although it has none of its ports, so
+/// that the node can connect to their host addresses.
+pub fn access_row(network: Uuid, node: &str) -> (String, String) {
+    (ACCESS_INDEX.to_owned(), format!("{network}/{node}"))
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Network;
@@ -73,6 +97,25 @@ pub struct NetworkSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 15)]
     pub bridge: Option<String>,
+    /// For kind `bridge`: the 802.1Q tag of the guests' frames on the bridge.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 4094)]
+    pub vlan: Option<u16>,
+    /// For kind `bridge`: block spoofing, and apply security groups and bandwidth limits.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filter: bool,
+    /// For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub subnet: Option<Cidr>,
+    /// For kind `managed`: an optional IPv6 /64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub subnet6: Option<Cidr>,
+    /// For kind `managed`: 50 bytes less than the MTU between the nodes. Defaults to 1450.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1280, maximum = 8950)]
+    pub mtu: Option<u32>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -84,40 +127,30 @@ pub enum NetworkKind {
     User,
     /// A Linux bridge on the node: guests share its layer 2 segment. Needs root.
     Bridge,
+    /// A private network across all nodes, with DHCP, DNS, NAT and security groups. Needs root.
+    Managed,
 }
 
-impl NetworkSpec {
-    /// Checks that `kind` and `bridge` are consistent and that the bridge name is a valid interface
-    /// name.
-    pub fn check(&self) -> Result<()> {
-        let field = "spec.bridge";
-        match (self.kind, &self.bridge) {
-            (NetworkKind::User, None) => Ok(()),
-            (NetworkKind::User, Some(_)) => {
-                Err(Error::invalid(field, "a network of kind user has no bridge")
-                    .hint("set spec.kind to bridge"))
-            }
-            (NetworkKind::Bridge, None) => {
-                Err(Error::invalid(field, "a network of kind bridge needs the name of its bridge")
-                    .hint("`ip -brief link show type bridge` lists the bridges of a node"))
-            }
-            (NetworkKind::Bridge, Some(bridge)) if is_link_name(bridge) => Ok(()),
-            (NetworkKind::Bridge, Some(_)) => Err(Error::invalid(
-                field,
-                format!(
-                    "a bridge's name has 1 to {LINK_NAME_MAX} ASCII characters, without spaces, \
-                     \"/\" and \":\""
-                ),
-            )
-            .hint("`ip -brief link show type bridge` lists the bridges of a node")),
+impl NetworkKind {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::User => "user",
+            Self::Bridge => "bridge",
+            Self::Managed => "managed",
         }
     }
 }
 
-/// Whether the kernel accepts the interface name (`dev_valid_name`); ASCII only.
-fn is_link_name(name: &str) -> bool {
-    let invalid = |b: u8| !b.is_ascii_graphic() || b == b'/' || b == b':';
-    !matches!(name, "" | "." | "..") && name.len() <= LINK_NAME_MAX && !name.bytes().any(invalid)
+impl NetworkSpec {
+    /// Whether spoofing is blocked, and security groups and bandwidth limits apply.
+    pub fn is_filtered(&self) -> bool {
+        self.kind == NetworkKind::Managed || self.filter
+    }
+
+    /// Whether its NICs have ports. Each node then keeps the network in a namespace of its own.
+    pub fn has_ports(&self) -> bool {
+        self.is_filtered() || self.vlan.is_some()
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -128,9 +161,16 @@ pub struct NetworkStatus {
     /// Derived: why the network is not ready on some node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// For kind `bridge`: one section per node that has checked it. Writer: that node's agent.
+    /// One section per node that has checked the network, except for kind `user`. Writer: that
+    /// node's agent.
     #[serde(default)]
     pub nodes: Vec<NetworkNode>,
+    /// For kind `managed`. Writer: admission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub segment: Option<Segment>,
+    /// For kind `managed`. Writer: the network's planner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<NetworkGateway>,
 }
 
 impl NetworkStatus {
@@ -165,11 +205,14 @@ pub struct NetworkNode {
 mod tests {
     use super::*;
 
+    fn bridged(bridge: &str) -> NetworkSpec {
+        let bridge = Some(bridge.to_owned());
+        NetworkSpec { kind: NetworkKind::Bridge, bridge, ..NetworkSpec::default() }
+    }
+
     #[test]
     fn bridge_name_must_be_a_valid_interface_name() {
-        let check = |bridge: &str| {
-            NetworkSpec { kind: NetworkKind::Bridge, bridge: Some(bridge.to_owned()) }.check()
-        };
+        let check = |bridge: &str| bridged(bridge).check();
         for good in ["br0", "vmbr0.100", "a", "fifteen-letters", "br-lan_1"] {
             assert_eq!(check(good), Ok(()), "{good}");
         }
@@ -180,7 +223,7 @@ mod tests {
 
     #[test]
     fn network_is_ready_if_any_node_is() {
-        let spec = NetworkSpec { kind: NetworkKind::Bridge, bridge: Some("br0".to_owned()) };
+        let spec = bridged("br0");
         let state = |ready: &[bool]| {
             let node = |ready: &bool| NetworkNode {
                 node: Name::new("n").unwrap(),

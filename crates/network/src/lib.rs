@@ -5,16 +5,26 @@
 //! * `tap`: creates a named tap.
 //! * `links`: queries bridges and taps over netlink, and attaches taps to bridges.
 //! * [`privileges`]: checks that this process has the required privileges.
+//! * [`driver`], [`linux`], [`namespace`]: managed networks, and bridge networks with ports.
 //!
-//! This crate changes no link except its own taps. The host's administrator creates the bridges and
-//! assigns their addresses.
+//! This crate changes no link and no table except its own. The host's administrator creates the
+//! bridges of bridge networks and assigns their addresses.
 
+mod arp;
+pub mod driver;
 mod links;
+pub mod linux;
+pub mod namespace;
 pub mod privileges;
 mod tap;
 
 pub use links::Links;
 pub use tap::Tap;
+
+/// Name of a NIC's tap, at most 15 bytes: `nc`, the random tail of the VM's uid, the NIC's index.
+pub fn tap_name(vm: uuid::Uuid, index: usize) -> String {
+    format!("nc{:012x}{:x}", vm.as_u128() & 0xffff_ffff_ffff, index & 0xf)
+}
 
 /// The desired configuration of a tap.
 #[derive(Debug, Clone, Copy)]
@@ -28,10 +38,8 @@ pub struct Port<'a> {
 }
 
 impl Port<'_> {
-    /// Name of the tap, at most 15 bytes: `nc`, the random tail of the VM's uid, the NIC's index.
     pub fn link_name(&self) -> String {
-        let tail = self.uid.as_u128() & 0xffff_ffff_ffff;
-        format!("nc{tail:012x}{:x}", self.index & 0xf)
+        tap_name(self.uid, self.index)
     }
 
     /// The link alias that identifies the tap's owner.

@@ -12,11 +12,13 @@ use rtnetlink::{Handle, LinkUnspec, MulticastGroup, new_multicast_connection};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::namespace::Namespace;
 use super::{Port, Tap, tap};
 use novacron_driver::{NicLink, no_such_bridge};
 
-/// The links of the network namespace in which this value was created.
+/// The links of one network namespace.
 pub struct Links {
+    namespace: Namespace,
     handle: Handle,
     /// Bridges by name, with their indexes.
     bridges: watch::Receiver<BTreeMap<String, u32>>,
@@ -39,7 +41,16 @@ struct Link {
 impl Links {
     /// Opens the connection; must be called within a tokio runtime.
     pub fn new() -> io::Result<Self> {
-        let (connection, handle, mut messages) = new_multicast_connection(&[MulticastGroup::Link])?;
+        Self::in_namespace(Namespace::HOST)
+    }
+
+    /// Like [`Links::new`], for the links of another namespace.
+    pub fn in_namespace(namespace: Namespace) -> io::Result<Self> {
+        let runtime = tokio::runtime::Handle::current();
+        let (connection, handle, mut messages) = namespace.enter(|| {
+            let _context = runtime.enter();
+            new_multicast_connection(&[MulticastGroup::Link])
+        })?;
         let stop = CancellationToken::new();
         let (bridges_tx, bridges) = watch::channel(BTreeMap::new());
         tokio::spawn(stop.clone().run_until_cancelled_owned(connection));
@@ -63,7 +74,7 @@ impl Links {
                 while messages.try_recv().is_ok() {}
             }
         }));
-        Ok(Self { handle, bridges, _stop: stop.drop_guard() })
+        Ok(Self { namespace, handle, bridges, _stop: stop.drop_guard() })
     }
 
     /// Yields a hint whenever a bridge appears or disappears.
@@ -90,8 +101,8 @@ impl Links {
     pub async fn open_queues(&self, port: &Port<'_>, queues: u32) -> Result<Tap> {
         let bridge = self.bridge(port.bridge).await?;
         let name = port.link_name();
-        let (fd, more_queues) =
-            tap::make(&name, queues).map_err(|error| create_error(&name, &error))?;
+        let made = self.namespace.enter(|| tap::make(&name, queues));
+        let (fd, more_queues) = made.map_err(|error| create_error(&name, &error))?;
         let Some(link) = self.find(&name).await? else {
             return Err(Error::unavailable(format!(
                 "tap {name} disappeared right after it was created"

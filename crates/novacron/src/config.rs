@@ -43,6 +43,8 @@ pub struct Config {
     #[serde(default)]
     pub qemu: Qemu,
     #[serde(default)]
+    pub network: crate::network::Settings,
+    #[serde(default)]
     pub images: Images,
     #[serde(default)]
     pub backup: Backup,

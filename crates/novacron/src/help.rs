@@ -19,7 +19,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Auto-scaling", "template scaling-group"),
     ("Storage", "volume image snapshot pool"),
     ("Backup", "backup repository dr"),
-    ("Network", "network lb"),
+    ("Network", "network security-group floating-ip address-pool port lb"),
     ("Cluster and scheduling", "cluster node group profile device-class explain what-if state"),
     ("Monitoring", "top metrics logs task events audit history"),
     ("Alerting and tracing", "alert alert-rule alert-route silence dashboard trace"),

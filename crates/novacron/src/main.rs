@@ -17,6 +17,7 @@ mod log_ring;
 mod logging;
 mod metrics;
 mod nbd_server;
+mod network;
 mod nodes;
 mod notify;
 mod server;

@@ -39,6 +39,7 @@ pub async fn start_agent(
         QemuHypervisor::new(qemu).await.context("`novacron doctor` says what to install")?;
     let mut host = host_facts(Hardware::probe());
     host.remarks.extend(hypervisor.remarks());
+    let network = crate::network::driver(config, data, hypervisor.guest_user(), &mut host.remarks);
     let AgentDeps { node, neighbours, lessor, secrets } = deps;
     let limits = Limits { virtual_size: config.images.max_virtual_size, ..Limits::default() };
     let pools = HostPools::new(data.path(), QemuImg::new("qemu-img"), limits)
@@ -47,6 +48,7 @@ pub async fn start_agent(
         node,
         hypervisor: Arc::new(hypervisor),
         pools: Arc::new(pools),
+        network: Arc::new(network),
         peers: neighbours,
         cidata: Arc::new(CidataDisks::new(data.path())),
         secrets,

@@ -17,6 +17,8 @@ pub const REUSABLE_JOIN_TOKENS: u32 = 4;
 pub const MOVABLE_VOLUMES: u32 = 4;
 /// Added the renaming of objects.
 pub const RENAME: u32 = 4;
+/// Added managed networks, ports, security groups, floating IPs and VLAN tags.
+pub const MANAGED_NETWORKS: u32 = 4;
 /// Added performance profiles.
 pub const PROFILES: u32 = 4;
 /// Added alerts, their rules, routes and silences, and saved dashboards.

@@ -20,6 +20,7 @@ impl Resource for Project {
         Column::NAME,
         Column::new("Description", |project| text(&project.spec.description)),
         Column::new("Placement", |project| text(&project.spec.placement)),
+        Column::detail("Default network", |project| text(&project.spec.default_network)),
         Column::new("Labels", labels),
         Column::AGE,
         Column::OWNER,
@@ -36,6 +37,9 @@ pub struct Flags {
     /// Description of the project
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    /// Network of new VMs that name none [default: user]
+    #[arg(long, value_name = "NETWORK")]
+    default_network: Option<String>,
     /// Scheduling policy: prefer the emptiest node (spread) or the fullest that fits (binpack)
     #[arg(long, value_enum)]
     placement: Option<Policy>,

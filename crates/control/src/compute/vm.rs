@@ -85,6 +85,12 @@ impl Resource for Vm {
         delete::delete(request, old, options)
     }
 
+    fn complete(state: &Snapshot, vm: &mut Object<Self>) {
+        let ports = crate::network::port::of_vm(state, vm.meta.uid);
+        let addresses = ports.iter().flat_map(|port| port.spec.addresses());
+        vm.status.addresses = addresses.map(|address| address.to_string()).collect();
+    }
+
     fn preview_delete(state: &Snapshot, vm: &Object<Self>) -> DeletePreview {
         delete::preview(state, vm)
     }
@@ -101,6 +107,9 @@ pub(crate) fn plan(
     let Some(vm) = object::by_key::<Vm>(state, vm_key)? else { return Ok(Plan::default()) };
     if vm.meta.deleting.is_some() {
         return Ok(finalise::plan(state, vm_key, &vm, now)?.map(Plan::commit).unwrap_or_default());
+    }
+    if let Some(txn) = crate::network::port::plan(state, &vm)? {
+        return Ok(Plan::commit(txn));
     }
     if let Some(migration) = &vm.status.migration {
         return migration::plan(state, vm_key, &vm, migration, now);

@@ -129,7 +129,7 @@ fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
     let nics = spec.nics.iter().flatten().chain(live.into_iter().flat_map(|live| &live.nics));
     let networks = nics.filter_map(|nic| nic.network.as_ref()).map(Name::as_str);
     for network in networks.chain([network::DEFAULT]) {
-        references.add::<Network>(network);
+        references.follow::<Network>(network);
     }
     if let Some(migration) = &vm.status.migration {
         for node in [&migration.from, &migration.to] {

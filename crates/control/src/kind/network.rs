@@ -1,24 +1,32 @@
-//! Hooks of networks.
+//! Hooks of networks, ports, security groups, floating IPs and address pools.
 
-use novacron_model::Network;
-use novacron_model::network::{NODES, NetworkKind};
-use novacron_model::tenancy::quota::QuotaResource;
-use novacron_store::{Record, object};
+use novacron_model::network::routing::{GATEWAY, SEGMENT, UNDERLAY};
+use novacron_model::network::{ATTACHED_INDEX, NODES, NetworkKind};
+use novacron_model::tenancy::quota::{Amounts, QuotaResource};
+use novacron_model::{AddressPool, FloatingIp, Kind, Network, Port, SecurityGroup, key};
+use novacron_store::version::MANAGED_NETWORKS;
+use novacron_store::view::NodeView;
+use novacron_store::{Key, Record, Snapshot, object};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use uuid::Uuid;
 
 use super::{Controlled, Hooks, QuotaUsage, Since};
-use crate::cluster::worker::{Sections, WorkerRules, Write};
+use crate::cluster::worker::{References, Sections, WorkerRules, Write};
+use crate::index::row;
+use crate::network::{floating_ip, routing};
 
 impl Controlled for Network {
     const HOOKS: Hooks = Hooks {
         since: Since::FirstVersion,
-        planner: None,
+        planner: Some(|state, key, now, _| routing::plan(state, key, now)),
         related: None,
         quota: QuotaUsage::One(QuotaResource::Networks),
         tasks: None,
         worker: Some(WorkerRules {
             global: Some(is_bridge),
-            sections: Sections::PerNode { list: NODES, shared: None },
-            references: None,
+            sections: Sections::PerNode { list: NODES, shared: Some(add_routing) },
+            references: Some(network_references),
             follow_from_index: false,
             assignment: None,
             writes: &[(NODES, Write::PerNode { index: None })],
@@ -26,8 +34,101 @@ impl Controlled for Network {
     };
 }
 
+impl Controlled for Port {
+    const HOOKS: Hooks = Hooks {
+        since: Since::Version(MANAGED_NETWORKS, "a port"),
+        planner: None,
+        related: Some(related_to_port),
+        quota: QuotaUsage::Computed(port_usage),
+        tasks: None,
+        worker: Some(WorkerRules {
+            references: Some(port_references),
+            follow_from_index: true,
+            ..WorkerRules::REFERENCED
+        }),
+    };
+}
+
+impl Controlled for SecurityGroup {
+    const HOOKS: Hooks = Hooks {
+        since: Since::Version(MANAGED_NETWORKS, "a security group"),
+        planner: None,
+        related: None,
+        quota: QuotaUsage::Computed(security_group_usage),
+        tasks: None,
+        worker: Some(WorkerRules::REFERENCED),
+    };
+}
+
+impl Controlled for FloatingIp {
+    const HOOKS: Hooks = Hooks {
+        since: Since::Version(MANAGED_NETWORKS, "a floating IP"),
+        planner: Some(|state, key, _, _| floating_ip::plan(state, key)),
+        // Its network may no longer need a gateway.
+        related: Some(in_same_project::<Network>),
+        quota: QuotaUsage::One(QuotaResource::FloatingIps),
+        tasks: None,
+        worker: Some(WorkerRules::REFERENCED),
+    };
+}
+
+impl Controlled for AddressPool {
+    const HOOKS: Hooks = Hooks {
+        since: Since::Version(MANAGED_NETWORKS, "an address pool"),
+        planner: None,
+        related: None,
+        quota: QuotaUsage::None,
+        tasks: None,
+        worker: None,
+    };
+}
+
 fn is_bridge(records: &[&Record]) -> bool {
     let spec: Vec<&Record> = records.iter().copied().take(1).collect();
     let network = object::assemble::<Network>(&spec).ok().flatten();
     network.is_some_and(|network| network.spec.kind == NetworkKind::Bridge)
+}
+
+fn add_routing(state: &Snapshot, view: &mut NodeView, network_key: &str) {
+    for section in [SEGMENT, GATEWAY, UNDERLAY] {
+        view.add_record(state, &key::section(network_key, section));
+    }
+}
+
+/// A node on a network needs all of its ports and floating IPs.
+fn network_references(state: &Snapshot, key: &str, references: &mut References) {
+    let network = object::get_spec::<Network>(state, key).ok().flatten();
+    if let Some(network) = network.filter(|network| network.spec.has_ports()) {
+        references.add_indexed(row(ATTACHED_INDEX, &network.meta.uid));
+    }
+}
+
+fn port_references(state: &Snapshot, key: &str, references: &mut References) {
+    let Ok(Some(port)) = object::get_spec::<Port>(state, key) else { return };
+    for group in &port.spec.security_groups {
+        references.add::<SecurityGroup>(group.as_str());
+    }
+}
+
+/// A deleted port no longer names its network, so this finds them by project.
+fn related_to_port(state: &Snapshot, key: &str) -> Vec<Key> {
+    [in_same_project::<Network>(state, key), in_same_project::<FloatingIp>(state, key)].concat()
+}
+
+fn in_same_project<K: Kind>(state: &Snapshot, object_key: &str) -> Vec<Key> {
+    let project = object_key.split('/').nth(1).and_then(|uid| Uuid::parse_str(uid).ok());
+    let prefix = key::prefix::<K>(project);
+    let specs = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
+    specs.map(|record| record.key.clone()).collect()
+}
+
+fn port_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
+    let spec: Value = serde_json::from_str(spec.get()).ok()?;
+    spec["host_address"].is_string().then(|| Amounts::from([(QuotaResource::Addresses, 1)]))
+}
+
+fn security_group_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
+    let spec: Value = serde_json::from_str(spec.get()).ok()?;
+    let rules = u64::try_from(spec["rules"].as_array().map_or(0, Vec::len)).ok()?;
+    Some(Amounts::from([(QuotaResource::SecurityGroups, 1), (QuotaResource::SecurityRules, rules)]))
 }

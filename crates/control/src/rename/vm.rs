@@ -1,9 +1,10 @@
 //! Renames VMs, volumes and snapshots, which refer to each other by name.
 
 use novacron_model::compute::vm::VmState;
+use novacron_model::network::floating_ip::BINDING;
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::VolumeState;
-use novacron_model::{Error, Object, Result, Snapshot, Vm, Volume, key};
+use novacron_model::{Error, FloatingIp, Object, Result, Snapshot, Vm, Volume, key};
 use novacron_store::version::RENAME;
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 use uuid::Uuid;
@@ -42,6 +43,15 @@ pub(crate) fn record_snapshot(
 pub(super) fn rename_vm(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -> Result<()> {
     let (old, snapshots) = (vm.name(), require_idle(changes, vm)?);
     changes.move_object(vm, new)?;
+    for port in crate::network::port::of_vm(changes.state, vm.meta.uid) {
+        changes.replace(&changes.key(&port), "spec.vm", old, new)?;
+    }
+    for floating in object::list::<FloatingIp>(changes.state, Some(changes.project)) {
+        let floating_key = changes.key(&floating);
+        changes.replace(&floating_key, "spec.vm", old, new)?;
+        changes.replace(&floating_key, "spec.forwards.vm", old, new)?;
+        changes.replace(&key::section(&floating_key, BINDING), "targets.vm", old, new)?;
+    }
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
         let volume = object::expect::<Volume>(changes.state, Some(changes.project), name.as_str())?;

@@ -6,13 +6,16 @@ use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::tenancy::quota::QuotaSubject;
 use novacron_model::tenancy::{organization, project};
 use novacron_model::{Error, KindId, Name, Network, Object, Project, ProjectName, Result, network};
+use novacron_store::version::MANAGED_NETWORKS;
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
     Admitted, DeleteOptions, Request, Resource, check_not_deleting, display_keys,
 };
+use crate::cluster::member::version;
 use crate::identity::grant;
 use crate::index::{self, row};
+use crate::reference;
 use crate::tenancy::{organization as organizations, quota};
 
 const DESCRIPTION_BYTES_MAX: usize = 4096;
@@ -20,6 +23,9 @@ const DESCRIPTION_BYTES_MAX: usize = 4096;
 impl Resource for Project {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         check_description(&draft.spec.description)?;
+        if draft.spec.default_network.is_some() {
+            version::require(request.state, MANAGED_NETWORKS, "a default network")?;
+        }
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let rows = match project::organization_of(&meta.name) {
@@ -52,6 +58,24 @@ impl Resource for Project {
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         check_not_deleting(old)?;
         check_description(&new.spec.description)
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
+        Self::check_change(old, &new)?;
+        let mut txn = Txn::new();
+        if let Some(name) = &new.spec.default_network
+            && new.spec.default_network != old.spec.default_network
+        {
+            version::require(request.state, MANAGED_NETWORKS, "a default network")?;
+            let (scope, field) = (Some(old.meta.uid), "spec.default_network");
+            reference::find::<Network>(request.state, &mut txn, scope, name.as_str(), field)?;
+        }
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
     }
 
     fn delete(

@@ -410,6 +410,7 @@ fn check_spec(state: &Snapshot, spec: &QuotaSpec) -> Result<()> {
         let required = novacron_store::version::LOAD_BALANCERS;
         version::require(state, required, "a quota of load balancers")?;
     }
+    crate::network::check_quota_version(state, spec)?;
     if spec.requests == Some(0) {
         return Err(Error::invalid(
             "spec.requests",

@@ -153,8 +153,11 @@ pub struct NicPort {
     /// Six bytes, locally administered, derived from the VM's uid and the NIC's index.
     pub mac: [u8; 6],
     pub model: NicModel,
-    /// The host bridge that the NIC is attached to; `None` on a `user` network.
+    /// The host bridge that the NIC is attached to directly.
     pub bridge: Option<String>,
+    /// The network with ports in whose namespace the NIC is attached. A NIC with neither this nor
+    /// `bridge` is on a `user` network.
+    pub namespace: Option<Uuid>,
     /// Port forwards; only on a `user` network.
     pub forwards: Vec<Forward>,
 }

@@ -1,6 +1,7 @@
 //! The `bridges` capability: creates tap devices for a machine's NICs and keeps them attached.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
@@ -9,6 +10,7 @@ use uuid::Uuid;
 
 use super::{QemuHypervisor, Shared, tuning};
 use novacron_driver::{BRIDGES_NEED_ROOT, Bridges, Handle, Machine, NicLink, NicPort};
+use novacron_network::namespace::{self, Namespace};
 use novacron_network::{Links, Port, Tap};
 
 #[async_trait]
@@ -18,19 +20,20 @@ impl Bridges for QemuHypervisor {
     }
 
     async fn nic_links(&self, handle: &Handle, nics: &[NicPort]) -> Result<Vec<NicLink>> {
-        let links = self.shared.links()?;
         let mut nic_links = vec![NicLink::Attached; nics.len()];
         for port in ports(handle.uid, nics) {
-            nic_links[port.index] = links.link_state(&port).await?;
+            nic_links[port.index] = match self.shared.links_of(&nics[port.index]) {
+                Ok(links) => links.link_state(&port).await?,
+                Err(error) => NicLink::Unavailable(error.message),
+            };
         }
         Ok(nic_links)
     }
 
     async fn attach_nics(&self, handle: &Handle, nics: &[NicPort]) -> Result<()> {
         self.guest(handle)?;
-        let links = self.shared.links()?;
         for port in ports(handle.uid, nics) {
-            links.attach(&port).await?;
+            self.shared.links_of(&nics[port.index])?.attach(&port).await?;
         }
         Ok(())
     }
@@ -43,11 +46,28 @@ impl Bridges for QemuHypervisor {
     }
 }
 
+impl QemuHypervisor {
+    /// The function that gives each guest's user id, if guests run as dedicated users.
+    pub fn guest_user(&self) -> Option<fn(Uuid) -> u32> {
+        self.shared.own_users.then_some(super::user::uid_for as fn(Uuid) -> u32)
+    }
+}
+
 impl Shared {
-    fn links(&self) -> Result<&Links> {
+    fn links(&self) -> Result<&Arc<Links>> {
         self.links.as_ref().ok_or_else(|| {
             Error::unsupported(BRIDGES_NEED_ROOT)
                 .hint("run the server as root, or use a user network")
+        })
+    }
+
+    /// The links of the namespace that has a NIC's tap.
+    fn links_of(&self, nic: &NicPort) -> Result<Arc<Links>> {
+        let host = self.links()?;
+        let Some(network) = nic.namespace else { return Ok(Arc::clone(host)) };
+        let opened = Namespace::open(&namespace::path(&self.config.data_dir, network));
+        opened.and_then(Links::in_namespace).map(Arc::new).map_err(|error| {
+            Error::unavailable(format!("cannot enter the namespace of its network: {error}"))
         })
     }
 
@@ -63,7 +83,8 @@ impl Shared {
 
     async fn open_tap(&self, machine: &Machine, port: &Port<'_>) -> Result<Tap> {
         let nic = &machine.nics[port.index];
-        let mut tap = self.links()?.open_queues(port, tuning::net_queues(machine, nic)).await?;
+        let links = self.links_of(nic)?;
+        let mut tap = links.open_queues(port, tuning::net_queues(machine, nic)).await?;
         if tuning::uses_vhost_net(machine, nic) {
             let failed = |error| Error::unavailable(format!("cannot open /dev/vhost-net: {error}"));
             tap.open_vhost().map_err(failed)?;
@@ -85,6 +106,7 @@ impl Shared {
 fn ports(uid: Uuid, nics: &[NicPort]) -> impl Iterator<Item = Port<'_>> {
     let numbered = nics.iter().enumerate();
     numbered.filter_map(move |(index, nic)| {
-        Some(Port { uid, index, mac: nic.mac, bridge: nic.bridge.as_deref()? })
+        let bridge = nic.namespace.map(|_| namespace::BRIDGE).or(nic.bridge.as_deref())?;
+        Some(Port { uid, index, mac: nic.mac, bridge })
     })
 }

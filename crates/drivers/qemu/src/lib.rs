@@ -183,7 +183,7 @@ struct Shared {
     cgroups: Cgroups,
     devices: passthrough::HostDevices,
     /// The host's network links; `None` without the privileges to use bridges.
-    links: Option<Links>,
+    links: Option<Arc<Links>>,
     /// The maximum file size of the file system that holds `runs`. See [`log`].
     largest_file: Option<u64>,
     events: broadcast::Sender<GuestEvent>,
@@ -225,7 +225,7 @@ impl QemuHypervisor {
             own_users: root && as_root.is_none(),
             cgroups: Cgroups::probe(),
             devices: passthrough::HostDevices::new(&config),
-            links: open_links()?,
+            links: open_links()?.map(Arc::new),
             largest_file: log::largest_file(&runs),
             runs,
             config,

@@ -137,7 +137,7 @@ fn why_no_huge_pages(machine: &Machine) -> Option<&'static str> {
 }
 
 fn is_bridged_virtio(nic: &NicPort) -> bool {
-    nic.bridge.is_some() && nic.model == NicModel::Virtio
+    (nic.bridge.is_some() || nic.namespace.is_some()) && nic.model == NicModel::Virtio
 }
 
 /// The number of queues of a NIC. The guest sees it, so it does not depend on the host.

@@ -367,6 +367,9 @@ pub struct VmStatus {
     /// Derived: a setting that is valid but will probably have no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// The addresses of its ports. Derived when read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<String>,
     /// Writer: the scheduler.
     #[serde(default)]
     pub placement: Option<Placement>,

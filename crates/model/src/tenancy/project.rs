@@ -50,6 +50,9 @@ pub struct ProjectSpec {
     /// Whether the scheduler prefers the least or the most allocated eligible node.
     #[serde(default)]
     pub placement: PlacementPolicy,
+    /// The network of NICs that name none. Defaults to `user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_network: Option<Name>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -133,6 +133,12 @@ pub enum QuotaResource {
     Snapshots,
     Images,
     Networks,
+    /// Addresses of NICs on managed networks.
+    Addresses,
+    FloatingIps,
+    SecurityGroups,
+    /// The rules of all security groups.
+    SecurityRules,
     Groups,
     LoadBalancers,
     Projects,
@@ -143,7 +149,7 @@ pub enum QuotaResource {
 }
 
 impl QuotaResource {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 19] = [
         Self::Vms,
         Self::Cpus,
         Self::Memory,
@@ -153,6 +159,10 @@ impl QuotaResource {
         Self::Snapshots,
         Self::Images,
         Self::Networks,
+        Self::Addresses,
+        Self::FloatingIps,
+        Self::SecurityGroups,
+        Self::SecurityRules,
         Self::Groups,
         Self::LoadBalancers,
         Self::Projects,
@@ -173,6 +183,10 @@ impl QuotaResource {
             Self::Snapshots => "snapshots",
             Self::Images => "images",
             Self::Networks => "networks",
+            Self::Addresses => "addresses",
+            Self::FloatingIps => "floating_ips",
+            Self::SecurityGroups => "security_groups",
+            Self::SecurityRules => "security_rules",
             Self::Groups => "groups",
             Self::LoadBalancers => "load_balancers",
             Self::Projects => "projects",
@@ -195,6 +209,10 @@ impl QuotaResource {
             Self::Vms => "VMs",
             Self::Cpus => "CPUs",
             Self::LoadBalancers => "load balancers",
+            Self::Addresses if amount == 1 => return "1 address".to_owned(),
+            Self::FloatingIps => "floating IPs",
+            Self::SecurityGroups => "security groups",
+            Self::SecurityRules => "security rules",
             _ => self.as_str(),
         };
         format!("{amount} {}", if amount == 1 { many.trim_end_matches('s') } else { many })

@@ -54,7 +54,8 @@ pub fn signal(pid: u32, signal: Signal) -> Result<()> {
     Ok(kill_process(pid, signal)?)
 }
 
-/// Kills the guests and fencing watchdogs whose command line contains this directory.
+/// Kills the guests, fencing watchdogs and network processes whose command line contains this
+/// directory.
 pub fn kill_guests(data: &Path) {
     let data = data.to_string_lossy();
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -62,7 +63,8 @@ pub fn kill_guests(data: &Path) {
         let Ok(pid) = name.parse() else { continue };
         let line = command_line(&name);
         let is_guests = line.starts_with("qemu-system") || line.contains("\0keeper\0");
-        if is_guests && line.contains(&*data) {
+        let is_network = line.ends_with("/namespace-holder\0") || line.starts_with("dnsmasq\0");
+        if (is_guests || is_network) && line.contains(&*data) {
             // The process may have exited already.
             let _ = signal(pid, Signal::KILL);
         }

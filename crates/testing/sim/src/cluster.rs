@@ -99,6 +99,7 @@ impl SimNode {
             hypervisor: Arc::new(SimHypervisor::new(self.world.clone())),
             pools: Arc::new(self.pools.clone()),
             cidata: Arc::new(NoCidata),
+            network: Arc::new(novacron_agent::SimulatedNetworks),
             secrets: Arc::new(self.options.keys.clone()),
             clock: self.options.clock.clone(),
             host: HostFacts {

@@ -42,14 +42,18 @@ async fn observe_nics(
     handle: &Handle,
 ) -> Result<Vec<Nic>> {
     let ports = ports(state, key, vm)?;
-    let uses_bridge = ports.iter().any(|port| port.bridge.is_some());
+    let has_tap = |port: &NicPort| port.bridge.is_some() || port.namespace.is_some();
+    let uses_bridge = ports.iter().any(has_tap);
     let plugs = match node.config.hypervisor.bridges() {
         Some(bridges) if uses_bridge => bridges.nic_links(handle, &ports).await?,
         // An earlier daemon had the privileges for bridges; this one does not.
         None if uses_bridge => {
-            let lost = |port: &NicPort| match port.bridge {
-                Some(_) => NicLink::Unavailable(BRIDGES_NEED_ROOT.to_owned()),
-                None => NicLink::Attached,
+            let lost = |port: &NicPort| {
+                if has_tap(port) {
+                    NicLink::Unavailable(BRIDGES_NEED_ROOT.to_owned())
+                } else {
+                    NicLink::Attached
+                }
             };
             ports.iter().map(lost).collect()
         }

@@ -144,6 +144,7 @@ async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
     for bridge in machine.nics.iter().filter_map(|nic| nic.bridge.as_deref()) {
         bridges::check(node, bridge).await?;
     }
+    crate::network::data_path::prepare(node, vm, &machine).await?;
     if !node.config.host.simulated {
         check_ports(&machine)?;
     }
@@ -285,6 +286,7 @@ mod tests {
                 mac: [2, 0, 0, 0, 0, 1],
                 model: NicModel::Virtio,
                 bridge: None,
+                namespace: None,
                 forwards,
             }],
             preset: Preset::Linux,

@@ -75,8 +75,11 @@ fn nic_events(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
                 (Level::Warning, "vm.unplugged", format!("NIC {n} is unplugged: {why}"))
             }
             (None, Some(_)) => {
-                let bridge = nic.bridge.as_deref().unwrap_or_default();
-                (Level::Info, "vm.plugged", format!("NIC {n} is in bridge \"{bridge}\" again"))
+                let text = match &nic.bridge {
+                    Some(bridge) => format!("NIC {n} is in bridge \"{bridge}\" again"),
+                    None => format!("NIC {n} is on its network again"),
+                };
+                (Level::Info, "vm.plugged", text)
             }
             _ => return None,
         };

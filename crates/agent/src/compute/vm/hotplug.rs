@@ -6,7 +6,7 @@ use novacron_model::{Error, Result};
 use uuid::Uuid;
 
 use super::effect::{EffectContext, live_handle};
-use super::{claim, machine};
+use super::{bridges, claim, machine};
 
 /// The uid of the volume that the change affects, if it still exists.
 pub(super) fn volume(context: EffectContext<'_>, change: &LiveChange) -> Option<Uuid> {
@@ -32,7 +32,12 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             let drive = machine::cdrom(node, state, key, &vm.spec, cdrom).await?;
             hotplug.change_medium(live_handle(context)?, &drive).await
         }
+        LiveChange::PortSettings { .. } => Ok(()),
         LiveChange::Ports { nic, ends, begins, .. } => {
+            let nics = bridges::ports(state, key, vm)?;
+            if nics.get(*nic).is_some_and(|nic| nic.namespace.is_some()) {
+                return Ok(());
+            }
             let (ends, begins) = (machine::forwards(ends), machine::forwards(begins));
             hotplug.change_forwards(live_handle(context)?, *nic, &ends, &begins).await
         }
@@ -50,6 +55,7 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
         LiveChange::Nics(nics) => {
             let before = context.runtime.hardware.as_ref().map_or(0, |it| it.nics.len());
             let machine = machine_after(context, change)?;
+            crate::network::data_path::prepare(node, vm, &machine).await?;
             hotplug.set_nics(live_handle(context)?, &machine, before.min(nics.len())).await
         }
     }

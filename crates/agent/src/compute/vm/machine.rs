@@ -7,11 +7,11 @@ use novacron_driver::{Boot, CdromDrive, Drive, Forward, NicPort, PRIVILEGED_PORT
 use novacron_driver::{HotplugSlots, Machine};
 use novacron_model::compute::host_device;
 use novacron_model::compute::vm::{Cdrom, Cpu, Disk, Hardware, Nic, PortForward, Runtime, VmSpec};
+use novacron_model::network::addressing::mac;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::image::ImageKind;
 use novacron_model::{Error, Image, Name, Network, Object, Result, Vm, Volume, network};
 use novacron_store::{Key, Snapshot, object};
-use uuid::Uuid;
 
 use super::storage_migration;
 use super::view::{Disks, Unready};
@@ -302,22 +302,17 @@ pub(super) fn nics(
     let port = |(index, nic): (usize, &Nic)| {
         let name = nic.network.as_ref().map_or(network::DEFAULT, Name::as_str);
         let network = object::expect::<Network>(state, Some(project_of(key)?), name)?;
+        let namespace = network.spec.has_ports().then_some(network.meta.uid);
         Ok(NicPort {
             mac: mac(vm.meta.uid, index),
             model: nic.model.unwrap_or_else(|| vm.spec.preset.nic_model()),
-            bridge: network.spec.bridge,
-            forwards: forwards(&nic.ports),
+            bridge: network.spec.bridge.filter(|_| namespace.is_none()),
+            namespace,
+            // A NIC's port has its forwards.
+            forwards: if namespace.is_some() { Vec::new() } else { forwards(&nic.ports) },
         })
     };
     nics.iter().enumerate().map(port).collect()
-}
-
-/// Locally administered; the same for the life of the VM. The tail of a `UUIDv7` is random, its
-/// head is a time that many VMs share.
-fn mac(uid: Uuid, index: usize) -> [u8; 6] {
-    let tail = &uid.as_bytes()[11..];
-    let last = tail[4].wrapping_add(u8::try_from(index).unwrap_or(u8::MAX));
-    [0x52, tail[0], tail[1], tail[2], tail[3], last]
 }
 
 pub(super) fn forwards(ports: &[PortForward]) -> Vec<Forward> {
@@ -338,6 +333,8 @@ pub(super) fn keep_early_ports(nic: &mut Nic) {
 
 #[cfg(test)]
 mod tests {
+    use uuid::Uuid;
+
     use super::*;
 
     #[test]

@@ -32,6 +32,7 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
     for bridge in machine.nics.iter().filter_map(|nic| nic.bridge.as_deref()) {
         bridges::check(node, bridge).await?;
     }
+    crate::network::data_path::prepare(node, vm, &machine).await?;
     let cpu = vm.status.runtime.as_ref().and_then(machine::cpu);
     let platform = super::platform::for_incoming(node, state, vm);
     let machine = Machine { cpu, platform, incoming: true, ..machine };

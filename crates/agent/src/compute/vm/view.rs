@@ -301,6 +301,9 @@ impl fmt::Display for Effect {
                 None => write!(f, "empty drive {}", cdrom.name),
             },
             Self::Hotplug(LiveChange::Ports { nic, .. }) => write!(f, "change ports of NIC {nic}"),
+            Self::Hotplug(LiveChange::PortSettings { nic, .. }) => {
+                write!(f, "change settings of NIC {nic}")
+            }
             Self::Hotplug(LiveChange::Cpus(cpus)) => write!(f, "change to {cpus} CPUs"),
             Self::Hotplug(LiveChange::Memory(dimms)) => {
                 write!(f, "change to {} memory modules", dimms.len())

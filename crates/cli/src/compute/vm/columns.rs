@@ -65,7 +65,9 @@ fn endpoint(vm: &Object<Vm>) -> String {
     let forwarded = port_forwards(vm).map(|port| {
         format!("{}{}", SocketAddr::new(port.address, port.host), protocol_suffix(port))
     });
-    let mut endpoints = bridged_addresses(vm).into_iter().chain(forwarded);
+    let assigned = vm.status.addresses.clone();
+    let own = if assigned.is_empty() { bridged_addresses(vm) } else { assigned };
+    let mut endpoints = own.into_iter().chain(forwarded);
     match (endpoints.next(), endpoints.count()) {
         (Some(first), 0) => first,
         (Some(first), more) => format!("{first} +{more}"),
@@ -107,8 +109,11 @@ fn protocol_suffix(port: &PortForward) -> &'static str {
     if port.protocol == Protocol::Udp { "/udp" } else { "" }
 }
 
-/// The addresses that the guest agent reports.
+/// The addresses that the guest agent reports, or else those of the VM's ports.
 fn addresses(vm: &Object<Vm>) -> String {
+    if agent(vm).is_none() && !vm.status.addresses.is_empty() {
+        return text(&vm.status.addresses);
+    }
     if is_address_unknown(vm) {
         return UNKNOWN_ADDRESS.to_owned();
     }
@@ -128,6 +133,8 @@ fn nics(vm: &Object<Vm>) -> String {
     lines(vm.spec.nics.iter().flatten().enumerate().map(|(index, nic)| {
         let mut parts = vec![text(&nic.network)];
         parts.extend(nic.model.as_ref().map(text));
+        parts.extend(nic.security_groups.iter().map(|group| format!("group {group}")));
+        parts.extend(nic.bandwidth_mbps.map(|limit| format!("{limit} Mbit/s")));
         if let Some(state) = vm.status.runtime.as_ref().and_then(|runtime| runtime.nics.get(index))
         {
             parts.push(text(&state.mac));

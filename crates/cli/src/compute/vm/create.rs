@@ -13,6 +13,7 @@ use super::{NOUN, ssh_keys};
 use crate::args::{LabelArgs, WaitArgs, draft, memory_size, put, storage_size, typed, whole_mib};
 use crate::failure::{Failure, Result};
 use crate::globals::home;
+use crate::network::nic::{ClearPortArgs, PortArgs};
 use crate::session::Session;
 use crate::{output, task};
 
@@ -62,6 +63,8 @@ struct SpecArgs {
     /// Network to attach the VM to
     #[arg(long)]
     network: Option<String>,
+    #[command(flatten)]
+    port: PortArgs,
     /// Restart policy when the guest exits; always includes a clean shutdown [default: on-failure]
     #[arg(long, value_enum)]
     restart: Option<Restart>,
@@ -199,10 +202,11 @@ fn disks(args: &SpecArgs) -> Option<Vec<Value>> {
 }
 
 fn nics(args: &SpecArgs) -> Result<Option<Value>> {
-    if args.network.is_none() && args.ports.is_empty() {
+    let mut nic = args.port.fields(&ClearPortArgs::default());
+    if args.network.is_none() && args.ports.is_empty() && nic == json!({}) {
         return Ok(None);
     }
-    let mut nic = json!({"ports": ports(&args.ports)?});
+    nic["ports"] = ports(&args.ports)?;
     put(&mut nic, "network", args.network.as_deref());
     Ok(Some(json!([nic])))
 }

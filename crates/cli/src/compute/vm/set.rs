@@ -15,6 +15,7 @@ use super::{NOUN, create, hardware, placement};
 use crate::args::{LabelArgs, memory_size, put, typed, whole_mib};
 use crate::decode::decode;
 use crate::failure::{Failure, Result};
+use crate::network::nic::{ClearPortArgs, PortArgs};
 use crate::output;
 use crate::session::Session;
 use crate::verbs::set;
@@ -42,6 +43,10 @@ pub struct SetArgs {
     /// Network of the first NIC
     #[arg(long)]
     network: Option<String>,
+    #[command(flatten)]
+    port: PortArgs,
+    #[command(flatten)]
+    clear_port: ClearPortArgs,
     /// Replace the port forwards of the first NIC ([ADDR:]HOST:GUEST[/udp]); may be repeated
     #[arg(long = "port", value_name = "PORTS", value_parser = typed::<PortText>)]
     ports: Vec<PortText>,
@@ -102,7 +107,10 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     let media = args.eject || !args.hardware.isos.is_empty();
     let ports = args.no_ports || !args.ports.is_empty();
     let nic_count = args.remove_nic.is_some() || !args.add_nics.is_empty();
-    let lists = media || ports || nic_count || args.network.is_some();
+    let mut nic = args.port.fields(&args.clear_port);
+    put(&mut nic, "network", args.network.as_deref());
+    let first_nic = ports || nic != json!({});
+    let lists = media || first_nic || nic_count;
     if !lists && args.placement.is_empty() {
         args.placement.put(&mut spec, None);
     } else {
@@ -114,9 +122,7 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
         if media {
             spec["cdroms"] = hardware::cdroms(vm["spec"].get("cdroms"), &isos);
         }
-        if ports || args.network.is_some() {
-            let mut nic = json!({});
-            put(&mut nic, "network", args.network.as_deref());
+        if first_nic {
             if ports {
                 nic["ports"] = create::ports(&args.ports)?;
             }

@@ -33,7 +33,7 @@ pub(crate) struct PlacementConstraints {
     pub(super) pools: Vec<Object<Pool>>,
     /// For each image in a local pool, the nodes that have a copy.
     pub(super) image_nodes: Vec<BTreeSet<Name>>,
-    /// Bridge networks, which some nodes may lack.
+    /// Bridge and managed networks, which some nodes may lack.
     pub(super) networks: Vec<Object<Network>>,
     /// Machine features that some nodes lack, named as in node reports.
     pub(super) features: Vec<&'static str>,
@@ -136,7 +136,7 @@ pub(crate) fn placement_constraints(
         let network = object::get::<Network>(state, Some(project_ref.uid), name.as_str())?;
         constraints
             .networks
-            .extend(network.filter(|network| network.spec.kind == NetworkKind::Bridge));
+            .extend(network.filter(|network| network.spec.kind != NetworkKind::User));
     }
     images.sort();
     images.dedup();

@@ -1,7 +1,8 @@
 //! Clones a VM: the same machine definition, with copies of all its disks.
 //!
 //! The clone gets a new identity: uid, MAC addresses, name, host name, and the instance id by which
-//! cloud-init detects a first boot. Forwarded host ports and deletion protection are not cloned.
+//! cloud-init detects a first boot. Addresses, forwarded host ports and deletion protection are
+//! not cloned.
 
 use novacron_model::compute::vm::{Disk, Run, VmSpec, VmStatus};
 use novacron_model::request::{CloneRequest, DraftMeta};
@@ -48,6 +49,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     }
     let new = Object::<Vm> { meta, spec, status: VmStatus::default() };
     request.put_new(&mut txn, &new, rows)?;
+    crate::network::port::sync(request.state, &mut txn, &project, &new)?;
     attach_all(request, &mut txn, &project, &new, disks)?;
     if let Some(temporary) = &temporary {
         volume_copy::link_to_clone(&mut txn, request.state, &project, temporary, &new)?;
@@ -67,6 +69,9 @@ fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
     let mut spec = VmSpec { run, protected: false, ..vm.spec.clone() };
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname = None;
+    }
+    for nic in spec.nics.iter_mut().flatten() {
+        nic.ip = None;
     }
     let ports = spec.nics.iter_mut().flatten().flat_map(|nic| std::mem::take(&mut nic.ports));
     let mut log: Vec<String> = ports

@@ -64,6 +64,7 @@ pub(crate) fn create_with_secrets(
 
     let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
     request.put_new(&mut txn, &vm, rows)?;
+    crate::network::port::sync(request.state, &mut txn, &project, &vm)?;
     attach_all(request, &mut txn, &project, &vm, disks)?;
     if ha::ports_move_on_failover(&vm.spec) {
         let reference = vm.reference();

@@ -130,6 +130,9 @@ fn remove_vm(
     for snapshot in object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string()) {
         object::remove(&mut txn, state, Some(project.uid), &snapshot);
     }
+    for port in crate::network::port::of_vm(state, vm.meta.uid) {
+        object::remove(&mut txn, state, Some(project.uid), &port);
+    }
     if let Some(placement) = &vm.status.placement {
         txn.counters.extend(capacity::release(placement));
     }

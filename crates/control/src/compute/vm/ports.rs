@@ -2,7 +2,7 @@
 
 use novacron_model::compute::vm::{Nic, PortForward, Protocol};
 use novacron_model::network::NetworkKind;
-use novacron_model::{Error, Name, Result, network};
+use novacron_model::{Error, Result};
 use novacron_store::{Precondition, Snapshot, Txn};
 
 use crate::admission::{ProjectRef, display_keys};
@@ -28,11 +28,12 @@ pub(super) fn resolve_ports(
     for (n, nic) in nics.iter_mut().enumerate() {
         let network = match nic.network.take() {
             Some(network) => network,
-            None => Name::new(network::DEFAULT)?,
+            None => crate::network::default_of(state, project)?,
         };
         let found =
             reference::network(state, txn, project, &network, &format!("spec.nics[{n}].network"))?;
         nic.network = Some(network);
+        crate::network::nic::check(&found, nic, &format!("spec.nics[{n}]"))?;
         add_row(&mut rows, row(index::NETWORK, &found.meta.uid));
         if found.spec.kind == NetworkKind::Bridge && !nic.ports.is_empty() {
             let message = format!("network \"{}\" is a bridge: it forwards no ports", found.name());

@@ -59,6 +59,10 @@ fn update_spec(
         super::max_size::for_update(request.state, &old.spec, &mut new.spec)?;
     }
     let rows = hardware::changed_rows(request, &mut txn, &project, old, &mut new)?;
+    if old.spec.nics != new.spec.nics {
+        let changed = Object { spec: new.spec.clone(), ..old.clone() };
+        crate::network::port::sync(request.state, &mut txn, &project, &changed)?;
+    }
     if old.spec.run != new.spec.run {
         handle_run_change(request, &mut txn, &project, old, &new)?;
     }

@@ -16,6 +16,7 @@ fn machine(fixture: &dyn Fixture) -> Machine {
         mac: [0x52, 0, 0, 0, 0, last],
         model: NicModel::Virtio,
         bridge,
+        namespace: None,
         forwards: Vec::new(),
     };
     let nics = vec![nic(1, None), nic(2, Some(BRIDGE.to_owned()))];

@@ -105,6 +105,7 @@ pub async fn port_forwards_change_online(fixture: &dyn Fixture) {
         mac: [0x52, 0, 0, 0, 0, 1],
         model: NicModel::Virtio,
         bridge: None,
+        namespace: None,
         forwards: vec![first.clone()],
     };
     let machine = Machine { nics: vec![nic], ..fixture.machine() };

@@ -160,6 +160,7 @@ fn port_forwards_use_slirp_syntax() {
         mac: [2, 0, 0, 0xab, 0, 1],
         model: NicModel::Virtio,
         bridge: None,
+        namespace: None,
         forwards: vec![Forward {
             address: "127.0.0.1".parse().unwrap(),
             host: 8080,
@@ -253,6 +254,7 @@ fn bridged_nic_gets_tap_and_mtu() {
         mac: [2, 0, 0, 0, 0, 1],
         model,
         bridge: Some("br0".to_owned()),
+        namespace: None,
         forwards: Vec::new(),
     };
     machine.nics = vec![nic(NicModel::Virtio), nic(NicModel::E1000e), nic(NicModel::Virtio)];

@@ -245,6 +245,7 @@ async fn port_conflict_is_reported_and_cleaned_up() {
         mac: [2, 0, 0, 0, 0, 1],
         model: NicModel::Virtio,
         bridge: None,
+        namespace: None,
         forwards: vec![Forward {
             address: "127.0.0.1".parse().unwrap(),
             host: port,

@@ -157,6 +157,7 @@ async fn a_debian_disk_boots_by_the_firmware() {
             mac: [2, 0, 0, 0, 0, 1],
             model: NicModel::Virtio,
             bridge: None,
+            namespace: None,
             forwards: Vec::new(),
         }],
         ..qemu.machine()
@@ -248,6 +249,7 @@ pub fn micro() -> (Qemu, Machine) {
             mac: [2, 0, 0, 0, 0, 1],
             model: NicModel::Virtio,
             bridge: None,
+            namespace: None,
             forwards: Vec::new(),
         }],
         ..qemu.machine()

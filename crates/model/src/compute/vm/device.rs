@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 
 use super::hardware::{DiskBus, NicModel};
 use crate::name::Name;
+use crate::network::Cidr;
 use crate::storage::catalogue::ImageName;
 use crate::units::Bytes;
 
@@ -40,13 +41,30 @@ pub struct Nic {
     /// Defaults to the default network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Name>,
-    /// Only on networks of kind `user`.
+    /// Ports of the VM's node that are forwarded to the guest. Not on networks of kind `bridge`.
     #[serde(default)]
     #[schema(max_items = 64)]
     pub ports: Vec<PortForward>,
     /// Defaults to the preset's NIC model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<NicModel>,
+    /// The IPv4 address. On a managed network it defaults to a free one. On a filtered bridge
+    /// network it restricts the guest to this source address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub ip: Option<Ipv4Addr>,
+    /// Without any, all traffic passes. Only on managed and filtered networks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 8)]
+    pub security_groups: Vec<Name>,
+    /// Further source addresses that the guest may use, as a router or for VRRP.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>, max_items = 16)]
+    pub allowed_addresses: Vec<Cidr>,
+    /// The limit for each direction, in Mbit/s. Only on managed and filtered networks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 100_000)]
+    pub bandwidth_mbps: Option<u32>,
 }
 
 /// A host port forwarded to the guest.

@@ -107,7 +107,10 @@ impl Layout {
                     self.changing.push(change.device());
                 }
             }
-            LiveChange::Detach(_) | LiveChange::Medium(_) | LiveChange::Ports { .. } => {}
+            LiveChange::Detach(_)
+            | LiveChange::Medium(_)
+            | LiveChange::Ports { .. }
+            | LiveChange::PortSettings { .. } => {}
         }
     }
 

@@ -25,6 +25,12 @@ pub enum LiveChange {
         begins: Vec<PortForward>,
         ports: Vec<PortForward>,
     },
+    /// The address, security groups and limits of the NIC at index `nic`. Its port enforces them,
+    /// so the guest does not change.
+    PortSettings {
+        nic: usize,
+        settings: Nic,
+    },
     /// The new CPU count.
     Cpus(u32),
     /// The new list of hot-plugged memory modules.
@@ -45,7 +51,7 @@ impl LiveChange {
             Self::Memory(_) => layout::MEMORY.to_owned(),
             Self::Nics(_) => layout::NICS.to_owned(),
             Self::HostDevices(_) => layout::HOST_DEVICES.to_owned(),
-            Self::Ports { nic, .. } => nic_device(*nic),
+            Self::Ports { nic, .. } | Self::PortSettings { nic, .. } => nic_device(*nic),
         }
     }
 }
@@ -102,6 +108,8 @@ impl Hardware {
             let pairs = self.nics.iter().zip(&wanted.nics).enumerate();
             changes.extend(pairs.filter_map(|(index, (old, desired))| ports(index, old, desired)));
         }
+        let pairs = self.nics.iter().zip(&wanted.nics).enumerate();
+        changes.extend(pairs.filter_map(|(nic, (old, desired))| port_settings(nic, old, desired)));
         changes.extend(self.resize_steps(wanted));
         changes
     }
@@ -169,6 +177,11 @@ impl Hardware {
                     drive.image.clone_from(&cdrom.image);
                 }
             }
+            LiveChange::PortSettings { nic, settings } => {
+                if let Some(nic) = self.nics.get_mut(*nic) {
+                    *nic = Nic { ports: std::mem::take(&mut nic.ports), ..settings.clone() };
+                }
+            }
             LiveChange::Ports { nic, ports, .. } => {
                 if let Some(nic) = self.nics.get_mut(*nic) {
                     nic.ports.clone_from(ports);
@@ -194,6 +207,12 @@ fn ports(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
     }
     let (ends, begins) = (without(&old.ports, &desired.ports), without(&desired.ports, &old.ports));
     Some(LiveChange::Ports { nic: index, ends, begins, ports: desired.ports.clone() })
+}
+
+fn port_settings(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
+    let settings = Nic { ports: old.ports.clone(), ..desired.clone() };
+    let differs = same_nic(old, desired) && settings != *old;
+    differs.then_some(LiveChange::PortSettings { nic: index, settings })
 }
 
 pub(super) fn same_nic(old: &Nic, desired: &Nic) -> bool {

@@ -11,7 +11,11 @@ use crate::fixture::{Fixture, spec};
 use crate::recording_driver::RecordingDriver;
 
 async fn make_network(fixture: &Fixture, name: &str, bridge: &str) {
-    let spec = NetworkSpec { kind: NetworkKind::Bridge, bridge: Some(bridge.to_owned()) };
+    let spec = NetworkSpec {
+        kind: NetworkKind::Bridge,
+        bridge: Some(bridge.to_owned()),
+        ..NetworkSpec::default()
+    };
     fixture.user.create::<Network>(name, spec).await.unwrap();
     fixture
         .wait_until("the node's report", |fixture| !network(fixture, name).status.nodes.is_empty())

@@ -1,0 +1,169 @@
+//! Computes a node's desired network state from the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+
+use novacron_model::compute::vm::{Run, VmState};
+use novacron_model::network::routing::{UNDERLAY, UnderlayNode};
+use novacron_model::network::{self, ATTACHED_INDEX, addressing};
+use novacron_model::tenancy::{organization, project};
+use novacron_model::{
+    FloatingIp, Kind, Name, Network, Object, Port, Result, SecurityGroup, Vm, key,
+};
+use novacron_network::driver::{
+    NetworkConfig, NodeNetworks, Overlay, PortConfig, Translation, Uplink,
+};
+use novacron_store::{Key, Snapshot, object};
+
+use crate::node::project_of;
+
+/// The IPv4 addresses of members, by the `HOST:PORT` that they advertise.
+pub(super) type Resolved = BTreeMap<String, Ipv4Addr>;
+
+/// The cluster members, as every managed network lists them.
+pub(super) fn underlay(state: &Snapshot, network_key: &Key) -> Vec<UnderlayNode> {
+    object::section(state, network_key.as_str(), UNDERLAY).ok().flatten().unwrap_or_default()
+}
+
+pub(super) fn of_node(state: &Snapshot, node: &Name, resolved: &Resolved) -> NodeNetworks {
+    let mut desired = NodeNetworks::default();
+    for network_key in super::object_keys(state) {
+        let builder = Builder { state, node, resolved, network_key: &network_key };
+        if let Err(error) = builder.add(&mut desired) {
+            tracing::warn!(%network_key, %error, "cannot read the network");
+        }
+    }
+    for floating in object::list::<FloatingIp>(state, None) {
+        let holder = floating.status.holder.filter(|holder| holder.node.as_ref() == Some(node));
+        desired.held.extend(floating.spec.address.zip(holder.map(|holder| holder.ports)));
+    }
+    let assigned = state.indexed(key::NODE_INDEX, node.as_str(), "");
+    for vm_key in assigned.iter().filter(|it| it.as_str().split('/').next() == Some(Vm::KIND)) {
+        let Ok(Some(head)) = object::get_spec::<Vm>(state, vm_key.as_str()) else { continue };
+        let may_run = || {
+            let vm = object::by_key::<Vm>(state, vm_key.as_str()).ok().flatten();
+            let runtime = vm.and_then(|vm| vm.status.runtime);
+            runtime.is_some_and(|it| !matches!(it.state, VmState::Stopped | VmState::Failed))
+        };
+        if is_confined(&head) && (head.spec.run != Run::Stopped || may_run()) {
+            desired.confined.insert(head.meta.uid);
+        }
+    }
+    desired
+}
+
+/// Whether the guest must be kept from the node's loopback addresses: it belongs to a tenant.
+pub(super) fn is_confined(vm: &Object<Vm>) -> bool {
+    let name = vm.meta.project.as_ref();
+    name.is_some_and(|name| project::organization_of(name.as_str()) != organization::DEFAULT)
+}
+
+struct Builder<'a> {
+    state: &'a Snapshot,
+    node: &'a Name,
+    resolved: &'a Resolved,
+    network_key: &'a Key,
+}
+
+impl Builder<'_> {
+    /// Adds the network if this node has one of its ports, is its gateway or needs access to it.
+    fn add(&self, desired: &mut NodeNetworks) -> Result<()> {
+        let (state, node) = (self.state, self.node);
+        let found = object::by_key::<Network>(state, self.network_key.as_str())?;
+        let Some(network) = found.filter(|it| it.spec.has_ports()) else { return Ok(()) };
+        let uid = network.meta.uid.to_string();
+        let ports = object::indexed::<Port>(state, ATTACHED_INDEX, &uid);
+        let gateway = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
+        let (index, value) = network::access_row(network.meta.uid, node.as_str());
+        let has_port = ports.iter().any(|port| port.status.binding.nodes().any(|it| it == node));
+        if !has_port && gateway != Some(node) && state.indexed(&index, &value, "").is_empty() {
+            return Ok(());
+        }
+        let members = underlay(state, self.network_key);
+        let addresses: BTreeMap<&Name, Ipv4Addr> = members
+            .iter()
+            .filter_map(|member| Some((&member.node, *self.resolved.get(&member.address)?)))
+            .collect();
+        let Some(uplink) = self.uplink(&network, &members, gateway) else { return Ok(()) };
+        desired.members.extend(addresses.values().copied());
+        if gateway == Some(node) {
+            let floating = object::indexed::<FloatingIp>(state, ATTACHED_INDEX, &uid);
+            desired.floating.extend(floating.iter().flat_map(translations));
+        }
+        let placed = ports.iter().filter(|port| port.status.binding.node.as_ref() == Some(node));
+        desired.forwards.extend(placed.flat_map(forwards));
+        let config = |port: Object<Port>| {
+            let binding = &port.status.binding;
+            let others = binding.nodes().filter(|it| *it != node);
+            let remote = others.filter_map(|it| addresses.get(it).copied()).collect();
+            let (is_local, migrated) = (binding.nodes().any(|it| it == node), binding.migrated);
+            PortConfig { spec: port.spec, is_local, remote, migrated }
+        };
+        let mut config = NetworkConfig {
+            uid: network.meta.uid,
+            name: Name::new(network.name())?,
+            filtered: network.spec.is_filtered(),
+            uplink,
+            ports: ports.into_iter().map(config).collect(),
+            groups: BTreeMap::new(),
+        };
+        let names: BTreeSet<Name> =
+            config.local_ports().flat_map(|port| port.spec.security_groups.clone()).collect();
+        let project = Some(project_of(self.network_key)?);
+        for name in names {
+            // A port whose group cannot be read accepts nothing.
+            if let Ok(Some(group)) = object::get::<SecurityGroup>(state, project, name.as_str()) {
+                config.groups.insert(name, group.spec.rules);
+            }
+        }
+        desired.networks.push(config);
+        Ok(())
+    }
+
+    fn uplink(
+        &self,
+        network: &Object<Network>,
+        members: &[UnderlayNode],
+        gateway: Option<&Name>,
+    ) -> Option<Uplink> {
+        if let Some(bridge) = &network.spec.bridge {
+            return Some(Uplink::Bridge { bridge: bridge.clone(), vlan: network.spec.vlan });
+        }
+        let address_of = |node: &Name| {
+            let member = members.iter().find(|member| member.node == *node)?;
+            Some(addressing::node_address(member.number))
+        };
+        let peers = members.iter().filter(|member| member.node != *self.node).filter_map(|peer| {
+            Some((addressing::node_address(peer.number), *self.resolved.get(&peer.address)?))
+        });
+        Some(Uplink::Overlay(Overlay {
+            number: network.status.segment?.number,
+            subnet: network.spec.subnet?,
+            subnet6: network.spec.subnet6,
+            mtu: network.spec.mtu.unwrap_or(network::DEFAULT_MTU),
+            node: address_of(self.node).unwrap_or_else(|| addressing::node_address(0)),
+            gateway: gateway.filter(|gateway| *gateway != self.node).and_then(address_of),
+            peers: peers.collect(),
+        }))
+    }
+}
+
+fn translations(floating: &Object<FloatingIp>) -> Vec<Translation> {
+    let translation = |vm: &Name, port| {
+        let target = floating.status.binding.as_ref()?.target(vm)?.host_address;
+        Some(Translation { address: floating.spec.address?, port, target })
+    };
+    let single = floating.spec.forwards.iter().filter_map(|forward| {
+        translation(&forward.vm, Some((forward.protocol, forward.port, forward.guest_port)))
+    });
+    single.chain(floating.spec.vm.as_ref().and_then(|vm| translation(vm, None))).collect()
+}
+
+pub(super) fn forwards(port: &Object<Port>) -> Vec<Translation> {
+    let translations = port.spec.forwards.iter().filter_map(|forward| {
+        let IpAddr::V4(address) = forward.address else { return None };
+        let ports = Some((forward.protocol, forward.host, forward.guest));
+        Some(Translation { address, port: ports, target: port.spec.host_address? })
+    });
+    translations.collect()
+}

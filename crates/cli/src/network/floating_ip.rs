@@ -1,0 +1,145 @@
+//! `novacron floating-ip …`
+
+use std::net::Ipv4Addr;
+
+use clap::{Args, Subcommand};
+use novacron_model::network::floating_ip::FloatingIpForward;
+use novacron_model::{FloatingIp, Object};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::patch_spec;
+use crate::args::{put, typed};
+use crate::decode::decode;
+use crate::failure::{CONFLICT, Failure, NOT_FOUND, Result};
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::table::{Column, reference, text};
+use crate::verbs::{Help, ListArgs, Resource, StandardCommand, list};
+
+impl Resource for FloatingIp {
+    const HELP: Help = Help {
+        placeholder: "FLOATING_IP",
+        create: "Reserve a floating IP from an address pool",
+        list: "List floating IPs",
+        set: "Replace a floating IP's port forwards, or change its labels",
+        delete: "Return floating IPs to their pools",
+    };
+    const COLUMNS: &'static [Column<Object<Self>>] = &[
+        Column::NAME,
+        Column::new("Address", |ip| text(&ip.spec.address)),
+        Column::new("VM", |ip| text(&ip.spec.vm)),
+        Column::new("Forwards", |ip| {
+            text(&ip.spec.forwards.iter().map(ToString::to_string).collect::<Vec<_>>())
+        }),
+        Column::new("Network", |ip| text(&ip.status.binding.as_ref().map(|it| &it.network))),
+        Column::new("Held by", |ip| reference(ip.status.holder.as_ref().map(|it| &it.object))),
+        Column::detail("Pool", |ip| text(&ip.spec.pool)),
+        Column::AGE,
+        Column::LABELS,
+        Column::OWNER,
+        Column::UID,
+    ];
+    type Create = CreateFlags;
+    type Set = SetFlags;
+
+    fn set_spec(flags: &SetFlags) -> Result<Value> {
+        let is_given = flags.no_forwards || !flags.forwards.is_empty();
+        Ok(if is_given { json!({"forwards": flags.forwards}) } else { json!({}) })
+    }
+}
+
+const NOUN: ResourceKind<FloatingIp> = ResourceKind::new(FloatingIp::COLUMNS);
+
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct CreateFlags {
+    /// Address pool [default: the first with a free address]
+    #[arg(long)]
+    pool: Option<String>,
+    /// Address to reserve [default: any free address]
+    #[arg(long)]
+    address: Option<Ipv4Addr>,
+    /// Forward one port to a VM (PORT:VM:GUEST[/udp]); may be repeated
+    #[arg(long = "forward", value_name = "FORWARD", value_parser = typed::<FloatingIpForward>)]
+    forwards: Vec<FloatingIpForward>,
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct SetFlags {
+    /// Replace the port forwards (PORT:VM:GUEST[/udp]); may be repeated
+    #[arg(long = "forward", value_name = "FORWARD", value_parser = typed::<FloatingIpForward>)]
+    forwards: Vec<FloatingIpForward>,
+    /// Remove all port forwards
+    #[arg(long, conflicts_with = "forwards")]
+    no_forwards: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct AttachArgs {
+    /// VM on a managed network
+    vm: String,
+    /// Floating IP to attach or move; it is created if it does not exist [default: the VM's name]
+    #[arg(value_name = "FLOATING_IP")]
+    floating_ip: Option<String>,
+    /// Address pool for a new floating IP [default: the first with a free address]
+    #[arg(long)]
+    pool: Option<String>,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum FloatingIpCommand {
+    #[command(flatten)]
+    Standard(Box<StandardCommand<FloatingIp>>),
+    /// Make a VM reachable at a floating IP
+    Attach(AttachArgs),
+    /// Detach the floating IPs of a VM; they stay reserved
+    Detach {
+        /// VM that has floating IPs
+        vm: String,
+    },
+}
+
+pub async fn run(session: &Session, command: FloatingIpCommand) -> Result<()> {
+    match command {
+        FloatingIpCommand::Standard(command) => command.run(session).await,
+        FloatingIpCommand::Attach(args) => attach(session, &args).await,
+        FloatingIpCommand::Detach { vm } => detach(session, &vm).await,
+    }
+}
+
+async fn attach(session: &Session, args: &AttachArgs) -> Result<()> {
+    let (vm, name) = (&args.vm, args.floating_ip.as_ref().unwrap_or(&args.vm));
+    let mut spec = json!({"vm": vm});
+    put(&mut spec, "pool", args.pool.as_deref());
+    let stored = match session.get(&NOUN, name).await {
+        Ok(existing) => {
+            let other = existing.spec.vm.as_ref().filter(|other| other.as_str() != vm);
+            if let Some(other) = other.filter(|_| args.floating_ip.is_none()) {
+                let message = format!("{} is attached to VM \"{other}\"", NOUN.display_name(name));
+                return Err(Failure::new(CONFLICT, message).hint("name a floating IP after the VM"));
+            }
+            patch_spec(session, &NOUN, &existing, spec).await?
+        }
+        Err(failure) if failure.exit == NOT_FOUND => {
+            session.create(&NOUN, &json!({"meta": {"name": name}, "spec": spec})).await?.value
+        }
+        Err(failure) => return Err(failure),
+    };
+    let address = text(&stored["spec"]["address"]);
+    session.report(&format!("floating IP {address} attached to VM \"{vm}\""), &stored)
+}
+
+async fn detach(session: &Session, vm: &str) -> Result<()> {
+    let (collection, all) = (NOUN.collection(&session.project), ListArgs::default());
+    let attached = list::objects(session, &collection, &all, |ip| ip["spec"]["vm"] == vm).await?;
+    if attached.is_empty() {
+        return Err(Failure::new(NOT_FOUND, format!("VM \"{vm}\" has no floating IP")));
+    }
+    for floating in &attached {
+        let floating: Object<FloatingIp> = decode(floating)?;
+        let stored = patch_spec(session, &NOUN, &floating, json!({"vm": null})).await?;
+        let address = text(&floating.spec.address);
+        session.report(&format!("floating IP {address} detached from VM \"{vm}\""), &stored)?;
+    }
+    Ok(())
+}

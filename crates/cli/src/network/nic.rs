@@ -1,0 +1,80 @@
+//! The flags of `launch`, `create` and `set` for the port of a VM's first NIC.
+
+use std::net::Ipv4Addr;
+
+use clap::Args;
+use novacron_model::network::Cidr;
+use serde_json::{Value, json};
+
+use crate::args::{put, typed};
+
+#[derive(Debug, Clone, Default, Args)]
+pub struct PortArgs {
+    /// IPv4 address of the first NIC on a managed network [default: any free address]
+    #[arg(long, value_name = "ADDRESS")]
+    ip: Option<Ipv4Addr>,
+    /// Security group of the first NIC; may be repeated
+    #[arg(long = "security-group", value_name = "GROUP")]
+    security_groups: Vec<String>,
+    /// Further source addresses that the first NIC may use (10.10.0.9/32); may be repeated
+    #[arg(long = "allow-address", value_name = "CIDR", value_parser = typed::<Cidr>)]
+    allowed_addresses: Vec<Cidr>,
+    /// Bandwidth limit of the first NIC in each direction (100Mbit, 1Gbit); 0 removes it
+    #[arg(long, value_name = "RATE", value_parser = megabits)]
+    bandwidth: Option<u32>,
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub struct ClearPortArgs {
+    /// Remove the first NIC from all security groups, so that all traffic passes
+    #[arg(long, conflicts_with = "security_groups")]
+    no_security_groups: bool,
+    /// Remove the further source addresses of the first NIC
+    #[arg(long, conflicts_with = "allowed_addresses")]
+    no_allowed_addresses: bool,
+}
+
+impl PortArgs {
+    /// The NIC fields for the flags that were given.
+    pub fn fields(&self, clear: &ClearPortArgs) -> Value {
+        let mut nic = json!({});
+        put(&mut nic, "ip", self.ip.map(|ip| ip.to_string()));
+        if clear.no_security_groups || !self.security_groups.is_empty() {
+            nic["security_groups"] = json!(self.security_groups);
+        }
+        if clear.no_allowed_addresses || !self.allowed_addresses.is_empty() {
+            nic["allowed_addresses"] = json!(self.allowed_addresses);
+        }
+        if let Some(limit) = self.bandwidth {
+            nic["bandwidth_mbps"] = json!((limit > 0).then_some(limit));
+        }
+        nic
+    }
+}
+
+/// Parses a rate into Mbit/s. A unit that could mean bytes is rejected.
+fn megabits(text: &str) -> Result<u32, String> {
+    let text = text.trim().to_ascii_lowercase();
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (amount, unit) = text.split_at(digits);
+    let factor = match unit.trim() {
+        "" | "m" | "mbit" | "mbit/s" | "mbps" => Some(1),
+        "g" | "gbit" | "gbit/s" | "gbps" => Some(1000),
+        _ => None,
+    };
+    let rate = factor.and_then(|factor| amount.parse::<u32>().ok()?.checked_mul(factor));
+    rate.ok_or_else(|| "write a whole number of Mbit or Gbit, such as 100Mbit".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_are_read_as_megabits() {
+        assert_eq!(["100", "100Mbit", "2 Gbit/s"].map(megabits), [Ok(100), Ok(100), Ok(2000)]);
+        for bad in ["", "Mbit", "100MB", "1.5G", "-1", "9999999G"] {
+            assert!(megabits(bad).is_err(), "{bad}");
+        }
+    }
+}

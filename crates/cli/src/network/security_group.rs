@@ -1,0 +1,99 @@
+//! `novacron security-group …`
+
+use clap::{Args, Subcommand};
+use novacron_model::network::security_group::SecurityRule;
+use novacron_model::{Object, SecurityGroup};
+use serde::Serialize;
+use serde_json::json;
+
+use super::patch_spec;
+use crate::args::typed;
+use crate::decode::decode;
+use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::table::{Column, lines, text};
+use crate::verbs::{Help, Resource, StandardCommand};
+
+impl Resource for SecurityGroup {
+    const HELP: Help = Help {
+        placeholder: "GROUP",
+        create: "Create a security group, a set of firewall rules for NICs",
+        list: "List security groups",
+        set: "Replace a security group's rules, or change its labels",
+        delete: "Delete unused security groups",
+    };
+    const COLUMNS: &'static [Column<Object<Self>>] = &[
+        Column::NAME,
+        Column::number("Ports", |group| text(&group.status.ports)),
+        Column::list_only("Rules", summary),
+        Column::detail("Rules", |group| lines(group.spec.rules.iter().map(ToString::to_string))),
+        Column::AGE,
+        Column::LABELS,
+        Column::OWNER,
+        Column::UID,
+    ];
+    type Create = RuleFlags;
+    type Set = RuleFlags;
+}
+
+const NOUN: ResourceKind<SecurityGroup> = ResourceKind::new(SecurityGroup::COLUMNS);
+
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct RuleFlags {
+    /// Traffic to allow (tcp:80, tcp:22:from=group:admin, udp:53:to=10.0.0.0/8); may be repeated
+    #[arg(long = "allow", value_name = "RULE", value_parser = typed::<SecurityRule>)]
+    rules: Vec<SecurityRule>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct RuleArgs {
+    /// Name of the security group
+    #[arg(value_name = "GROUP")]
+    name: String,
+    /// Rules (tcp:80, tcp:22:from=group:admin, udp:53:to=10.0.0.0/8)
+    #[arg(value_name = "RULE", required = true, value_parser = typed::<SecurityRule>)]
+    rules: Vec<SecurityRule>,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum SecurityGroupCommand {
+    #[command(flatten)]
+    Standard(Box<StandardCommand<SecurityGroup>>),
+    /// Add rules to a security group
+    Allow(RuleArgs),
+    /// Remove rules from a security group; established connections continue
+    Revoke(RuleArgs),
+}
+
+pub async fn run(session: &Session, command: SecurityGroupCommand) -> Result<()> {
+    let (args, allow) = match command {
+        SecurityGroupCommand::Standard(command) => return command.run(session).await,
+        SecurityGroupCommand::Allow(args) => (args, true),
+        SecurityGroupCommand::Revoke(args) => (args, false),
+    };
+    let group: Object<SecurityGroup> = decode(&session.read(&NOUN, &args.name).await?)?;
+    let mut rules = group.spec.rules.clone();
+    for rule in args.rules {
+        match (allow, group.spec.rules.contains(&rule)) {
+            (true, _) if rules.contains(&rule) => {}
+            (true, _) => rules.push(rule),
+            (false, true) => rules.retain(|other| *other != rule),
+            (false, false) => {
+                let message = format!("{} has no rule {rule}", NOUN.display_name(&args.name));
+                return Err(Failure::new(NOT_FOUND, message));
+            }
+        }
+    }
+    let changed = patch_spec(session, &NOUN, &group, json!({"rules": rules})).await?;
+    session.report(&format!("{} changed", NOUN.display_name(&args.name)), &changed)
+}
+
+/// The first rules, and the number of further ones.
+fn summary(group: &Object<SecurityGroup>) -> String {
+    const SHOWN: usize = 2;
+    let rules = &group.spec.rules;
+    let mut parts: Vec<String> = rules.iter().take(SHOWN).map(ToString::to_string).collect();
+    parts.extend((rules.len() > SHOWN).then(|| format!("+{}", rules.len() - SHOWN)));
+    text(&parts)
+}

@@ -1,0 +1,93 @@
+//! Admission of address pools. A pool keeps the addresses that floating IPs use.
+
+use std::net::Ipv4Addr;
+
+use novacron_model::network::address_pool::{AddressPoolSpec, AddressPoolStatus};
+use novacron_model::request::Draft;
+use novacron_model::{AddressPool, Error, FloatingIp, Member, Object, Result};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+
+use super::ADDRESS_POOL;
+use crate::admission::{Admitted, DeleteOptions, Request, Resource};
+
+impl Resource for AddressPool {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        let mut txn = Txn::new();
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        check_ranges(request.state, &meta.name, &draft.spec)?;
+        let status = AddressPoolStatus::default();
+        request.put_new(
+            &mut txn,
+            &Object::<Self> { meta, spec: draft.spec, status },
+            Vec::new(),
+        )?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
+        check_ranges(request.state, old.name(), &new.spec)?;
+        let used = used_addresses(request.state, old);
+        if let Some(address) = used.into_iter().find(|address| !new.spec.contains(*address)) {
+            let message = format!("{address} is a floating IP and must stay in its pool");
+            return Err(Error::conflict(message).at("spec.ranges"));
+        }
+        let mut txn = Txn::new();
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        if let Some(address) = used_addresses(request.state, old).first() {
+            let message =
+                format!("address pool \"{}\" still has floating IP {address}", old.name());
+            return Err(Error::conflict(message).hint("delete its floating IPs first"));
+        }
+        let unused = Precondition::NoIndex(ADDRESS_POOL.to_owned(), old.meta.uid.to_string());
+        let mut txn = Txn::new().require(unused);
+        request.remove(&mut txn, old)?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn complete(state: &Snapshot, pool: &mut Object<Self>) {
+        let count = state.index_keys(ADDRESS_POOL, &pool.meta.uid.to_string(), "").count();
+        pool.status.used = u32::try_from(count).ok();
+    }
+}
+
+fn used_addresses(state: &Snapshot, pool: &Object<AddressPool>) -> Vec<Ipv4Addr> {
+    let floating = object::indexed::<FloatingIp>(state, ADDRESS_POOL, &pool.meta.uid.to_string());
+    floating.iter().filter_map(|ip| ip.spec.address).collect()
+}
+
+/// Rejects ranges that overlap another pool or contain the address of a node.
+fn check_ranges(state: &Snapshot, name: &str, spec: &AddressPoolSpec) -> Result<()> {
+    spec.check()?;
+    for other in object::list::<AddressPool>(state, None).iter().filter(|it| it.name() != name) {
+        let theirs = &other.spec.ranges;
+        if let Some(range) =
+            spec.ranges.iter().find(|ours| theirs.iter().any(|it| it.overlaps(**ours)))
+        {
+            let message = format!("range {range} overlaps address pool \"{}\"", other.name());
+            return Err(Error::conflict(message).at("spec.ranges"));
+        }
+    }
+    for member in object::list::<Member>(state, None) {
+        let host = member.spec.address.rsplit_once(':').map(|(host, _)| host);
+        let address = host.and_then(|host| host.parse::<Ipv4Addr>().ok());
+        if let Some(address) = address.filter(|address| spec.contains(*address)) {
+            let message = format!("{address} is the address of node \"{}\"", member.name());
+            return Err(Error::conflict(message)
+                .at("spec.ranges")
+                .hint("use only unused addresses"));
+        }
+    }
+    Ok(())
+}

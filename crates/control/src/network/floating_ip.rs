@@ -1,0 +1,251 @@
+//! Admission and planner of floating IPs.
+
+use std::net::Ipv4Addr;
+
+use novacron_model::network::ATTACHED_INDEX;
+use novacron_model::network::floating_ip::{
+    BINDING, FloatingIpBinding, FloatingIpSpec, FloatingIpStatus, FloatingIpTarget, HOLDER, Holder,
+};
+use novacron_model::request::Draft;
+use novacron_model::{AddressPool, Code, Error, FloatingIp, Name, Object, Result, Vm, key};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::{ADDRESS, ADDRESS_POOL, allocate, port};
+use crate::admission::{
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, immutable_field, require_unchanged,
+    require_unchanged_record,
+};
+use crate::events::display_ref;
+use crate::index::{Row, row};
+use crate::plan::Plan;
+use crate::reference;
+
+impl Resource for FloatingIp {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        draft.spec.check()?;
+        let (mut txn, mut spec) = (Txn::new(), draft.spec);
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        let rows = claim_address(request.state, &mut txn, meta.uid, &mut spec)?;
+        let floating = Object::<Self> { meta, spec, status: FloatingIpStatus::default() };
+        request.put_new(&mut txn, &floating, rows)?;
+        bind(request, &mut txn, &floating, &FloatingIpSpec::default())?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        mut new: Object<Self>,
+    ) -> Result<Admitted> {
+        new.spec.check()?;
+        new.spec.address = new.spec.address.or(old.spec.address);
+        new.spec.pool = new.spec.pool.take().or_else(|| old.spec.pool.clone());
+        if new.spec.address != old.spec.address {
+            return Err(immutable_field("spec.address"));
+        }
+        if new.spec.pool != old.spec.pool {
+            return Err(immutable_field("spec.pool"));
+        }
+        let mut txn = Txn::new();
+        if new.spec != old.spec {
+            require_not_held(request, &mut txn, old)?;
+            new.status = old.status.clone();
+            bind(request, &mut txn, &new, &old.spec)?;
+        }
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        let mut txn = Txn::new();
+        require_not_held(request, &mut txn, old)?;
+        request.remove(&mut txn, old)?;
+        Ok(Admitted::done(txn))
+    }
+}
+
+/// Follows the ports of a floating IP's VMs. A VM that is gone receives no traffic.
+pub(crate) fn plan(state: &Snapshot, floating_key: &str) -> Result<Plan> {
+    let Some(floating) = object::by_key::<FloatingIp>(state, floating_key)? else {
+        return Ok(Plan::default());
+    };
+    let (project, mut txn) = (ProjectRef::of(state, &floating)?.uid, Txn::new());
+    require_unchanged(&mut txn, Some(project), &floating);
+    let binding = resolve(state, project, &floating.spec);
+    write_binding(&mut txn, state, project, &floating, binding.as_ref())?;
+    Ok(Plan::commit(txn))
+}
+
+/// Lets another object listen on a floating IP, and returns the address. Writes only on a change.
+pub fn hold(
+    txn: &mut Txn,
+    state: &Snapshot,
+    project: Uuid,
+    name: &str,
+    holder: &Holder,
+) -> Result<Ipv4Addr> {
+    let floating: Object<FloatingIp> =
+        reference::find(state, txn, Some(project), name, "spec.floating_ip")?;
+    let current = floating.status.holder.as_ref();
+    if let Some(other) = current.filter(|other| other.object.uid != holder.object.uid) {
+        return Err(held(&floating, other));
+    }
+    if let Some(vm) = floating.spec.vms().next() {
+        return Err(Error::conflict(format!("floating IP \"{name}\" is attached to VM \"{vm}\""))
+            .hint("detach it first"));
+    }
+    if current != Some(holder) {
+        let floating_key = key::object::<FloatingIp>(Some(project), name);
+        require_unchanged_record(txn, state, &key::section(&floating_key, HOLDER));
+        object::put_section(txn, state, &floating_key, HOLDER, holder, Vec::new())?;
+    }
+    let missing = || Error::internal(format!("floating IP \"{name}\" has no address"));
+    floating.spec.address.ok_or_else(missing)
+}
+
+/// Ends a [`hold`]. Does nothing if another object, or none, holds the floating IP.
+pub fn release(
+    txn: &mut Txn,
+    state: &Snapshot,
+    project: Uuid,
+    name: &str,
+    holder_uid: Uuid,
+) -> Result<()> {
+    let floating_key = key::object::<FloatingIp>(Some(project), name);
+    let holder: Option<Holder> = object::section(state, &floating_key, HOLDER)?;
+    if holder.is_some_and(|holder| holder.object.uid == holder_uid) {
+        let section = key::section(&floating_key, HOLDER);
+        require_unchanged_record(txn, state, &section);
+        txn.deletes.push(Key::from(section));
+    }
+    Ok(())
+}
+
+fn held(floating: &Object<FloatingIp>, holder: &Holder) -> Error {
+    let holder = display_ref(&holder.object);
+    Error::conflict(format!("floating IP \"{}\" is used by {holder}", floating.name()))
+        .hint(format!("remove it from {holder} first"))
+}
+
+fn require_not_held(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    floating: &Object<FloatingIp>,
+) -> Result<()> {
+    let floating_key = key::object::<FloatingIp>(request.scope::<FloatingIp>(), floating.name());
+    require_unchanged_record(txn, request.state, &key::section(&floating_key, HOLDER));
+    match object::section::<Holder>(request.state, &floating_key, HOLDER)? {
+        Some(holder) => Err(held(floating, &holder)),
+        None => Ok(()),
+    }
+}
+
+/// Fills in the pool and the address, and returns the rows that mark the address as taken.
+fn claim_address(
+    state: &Snapshot,
+    txn: &mut Txn,
+    uid: Uuid,
+    spec: &mut FloatingIpSpec,
+) -> Result<Vec<Row>> {
+    let pools: Vec<Object<AddressPool>> = match &spec.pool {
+        Some(name) => vec![reference::find(state, txn, None, name.as_str(), "spec.pool")?],
+        None => object::list(state, None),
+    };
+    if pools.is_empty() {
+        return Err(Error::conflict("there is no address pool for floating IPs")
+            .hint("an administrator creates one with `novacron address-pool create`"));
+    }
+    let requested = spec.address;
+    let is_free = |address: &Ipv4Addr| allocate::is_free(state, &row(ADDRESS, address));
+    let found = pools.iter().find_map(|pool| {
+        let address = match requested {
+            Some(address) => Some(address).filter(|it| pool.spec.contains(*it) && is_free(it)),
+            None => allocate::candidates(uid, pool.spec.size())
+                .filter_map(|position| pool.spec.nth(position))
+                .find(is_free),
+        };
+        Some((pool, address?))
+    });
+    let Some((pool, address)) = found else {
+        return Err(match requested {
+            Some(address) => Error::conflict(format!("{address} is not a free address of a pool"))
+                .at("spec.address")
+                .hint("see `novacron address-pool list`, or leave the address out"),
+            None => Error::new(Code::Exhausted, "no address pool has a free address")
+                .hint("delete unused floating IPs, or ask for more addresses"),
+        });
+    };
+    require_unchanged(txn, None, pool);
+    txn.preconditions.push(Precondition::NoIndex(ADDRESS.to_owned(), address.to_string()));
+    (spec.pool, spec.address) = (Some(Name::new(pool.name())?), Some(address));
+    Ok(vec![row(ADDRESS, &address), row(ADDRESS_POOL, &pool.meta.uid)])
+}
+
+/// Writes the binding, and rejects newly named VMs that cannot receive traffic.
+fn bind(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    floating: &Object<FloatingIp>,
+    before: &FloatingIpSpec,
+) -> Result<()> {
+    let (state, project) = (request.state, request.project_ref()?.uid);
+    let binding = resolve(state, project, &floating.spec);
+    for vm in floating.spec.vms().filter(|vm| before.vms().all(|old| old != *vm)) {
+        let field = if floating.spec.vm.as_ref() == Some(vm) { "spec.vm" } else { "spec.forwards" };
+        reference::find::<Vm>(state, txn, Some(project), vm.as_str(), field)?;
+        let message = match &binding {
+            Some(binding) if binding.target(vm).is_some() => continue,
+            Some(binding) => format!("VM \"{vm}\" has no NIC on network \"{}\"", binding.network),
+            None => format!("VM \"{vm}\" has no NIC on a managed network"),
+        };
+        return Err(Error::conflict(message)
+            .at(field)
+            .hint("all VMs of a floating IP must be on one managed network"));
+    }
+    write_binding(txn, state, project, floating, binding.as_ref())
+}
+
+/// Finds the ports of the VMs on the first managed network of the first VM that has one.
+fn resolve(state: &Snapshot, project: Uuid, spec: &FloatingIpSpec) -> Option<FloatingIpBinding> {
+    let mut binding: Option<FloatingIpBinding> = None;
+    for name in spec.vms() {
+        let vm_key = key::object::<Vm>(Some(project), name.as_str());
+        let Ok(Some(vm)) = object::get_spec::<Vm>(state, &vm_key) else { continue };
+        for port in port::of_vm(state, vm.meta.uid) {
+            let Some(host_address) = port.spec.host_address else { continue };
+            let bound = binding.get_or_insert_with(|| FloatingIpBinding {
+                network: port.spec.network.clone(),
+                network_uid: port.spec.network_uid,
+                targets: Vec::new(),
+            });
+            if bound.network_uid == port.spec.network_uid && bound.target(name).is_none() {
+                bound.targets.push(FloatingIpTarget { vm: name.clone(), host_address });
+            }
+        }
+    }
+    binding
+}
+
+fn write_binding(
+    txn: &mut Txn,
+    state: &Snapshot,
+    project: Uuid,
+    floating: &Object<FloatingIp>,
+    binding: Option<&FloatingIpBinding>,
+) -> Result<()> {
+    if binding == floating.status.binding.as_ref() {
+        return Ok(());
+    }
+    let floating_key = key::object::<FloatingIp>(Some(project), floating.name());
+    let Some(binding) = binding else {
+        txn.deletes.push(Key::from(key::section(&floating_key, BINDING)));
+        return Ok(());
+    };
+    let rows = vec![row(ATTACHED_INDEX, &binding.network_uid)];
+    object::put_section(txn, state, &floating_key, BINDING, binding, rows)
+}

@@ -1,0 +1,49 @@
+//! Validates the settings of a NIC against its network.
+
+use std::collections::BTreeSet;
+
+use novacron_model::compute::vm::Nic;
+use novacron_model::network::NetworkKind;
+use novacron_model::{Error, Network, Object, Result};
+
+const GROUPS_MAX: usize = 8;
+const ALLOWED_ADDRESSES_MAX: usize = 16;
+const BANDWIDTH_MAX: u32 = 100_000;
+
+/// `field` is the NIC's path in the spec.
+pub(crate) fn check(network: &Object<Network>, nic: &Nic, field: &str) -> Result<()> {
+    let invalid =
+        |name: &str, message: String| Err(Error::invalid(format!("{field}.{name}"), message));
+    let settings = [
+        ("ip", nic.ip.is_some()),
+        ("security_groups", !nic.security_groups.is_empty()),
+        ("allowed_addresses", !nic.allowed_addresses.is_empty()),
+        ("bandwidth_mbps", nic.bandwidth_mbps.is_some()),
+    ];
+    if let Some((name, _)) = settings.into_iter().find(|(_, is_set)| *is_set)
+        && !network.spec.is_filtered()
+    {
+        let message = format!("a NIC on network \"{}\" cannot have {name}", network.name());
+        return Err(Error::invalid(format!("{field}.{name}"), message)
+            .hint("use a managed network, or a bridge network that was created with --filter"));
+    }
+    let distinct: BTreeSet<_> = nic.security_groups.iter().collect();
+    if distinct.len() > GROUPS_MAX || distinct.len() < nic.security_groups.len() {
+        let message = format!("a NIC has at most {GROUPS_MAX} security groups, each named once");
+        return invalid("security_groups", message);
+    }
+    if nic.allowed_addresses.len() > ALLOWED_ADDRESSES_MAX {
+        let message = format!("a NIC has at most {ALLOWED_ADDRESSES_MAX} allowed addresses");
+        return invalid("allowed_addresses", message);
+    }
+    if nic.bandwidth_mbps.is_some_and(|limit| !(1..=BANDWIDTH_MAX).contains(&limit)) {
+        let message = format!("a bandwidth limit must be between 1 and {BANDWIDTH_MAX} Mbit/s");
+        return invalid("bandwidth_mbps", message);
+    }
+    if network.spec.kind == NetworkKind::Managed
+        && nic.ports.iter().any(|port| port.address.is_ipv6())
+    {
+        return invalid("ports", "a forwarded port needs an IPv4 host address".to_owned());
+    }
+    Ok(())
+}

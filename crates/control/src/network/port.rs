@@ -1,0 +1,288 @@
+//! Derives ports from VMs. Admission writes them with the VM, so that it reports an exhausted
+//! subnet at once; the VM's planner keeps them current.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use novacron_model::compute::vm::Nic;
+use novacron_model::network::port::{BINDING, PortBinding, PortSpec, PortStatus};
+use novacron_model::network::{ATTACHED_INDEX, Cidr, PORT_VM_INDEX, addressing};
+use novacron_model::request::Draft;
+use novacron_model::{
+    Code, Error, Meta, Name, Network, Object, Port, Result, SecurityGroup, Vm, key,
+};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::{ADDRESS, SECURITY_GROUP, allocate};
+use crate::admission::{Admitted, ProjectRef, Request, Resource, require_unchanged};
+use crate::compute::vm::{is_live, node};
+use crate::index::{Row, row};
+use crate::reference;
+
+/// The subnet's own address and that of its router come before the first guest address.
+const FIRST_OFFSET: u32 = 2;
+
+impl Resource for Port {
+    fn create(_request: &mut Request<'_>, _draft: Draft<Self>) -> Result<Admitted> {
+        Err(Error::unsupported("a port is created with its NIC"))
+    }
+}
+
+/// The ports of a VM, in the order of its NICs.
+pub(crate) fn of_vm(state: &Snapshot, vm: Uuid) -> Vec<Object<Port>> {
+    let mut ports = object::indexed::<Port>(state, PORT_VM_INDEX, &vm.to_string());
+    ports.sort_by_key(|port| port.spec.nic);
+    ports
+}
+
+/// The transaction that updates a VM's ports, if they are outdated.
+pub(crate) fn plan(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
+    let (project, mut txn) = (ProjectRef::of(state, vm)?, Txn::new());
+    // The VM's other steps go on; its node refuses to start a guest that lacks a port.
+    if let Err(error) = sync(state, &mut txn, &project, vm) {
+        tracing::warn!(%error, vm = vm.name(), "cannot update the VM's ports");
+        return Ok(None);
+    }
+    require_unchanged(&mut txn, Some(project.uid), vm);
+    Ok(Some(txn).filter(|txn| !txn.is_empty()))
+}
+
+/// Creates, updates and removes ports so that they match the VM's spec and its running guest.
+pub(crate) fn sync(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+) -> Result<()> {
+    let attachments = attachments(state, project, vm)?;
+    let (existing, obsolete): (Vec<_>, Vec<_>) = of_vm(state, vm.meta.uid)
+        .into_iter()
+        .partition(|port| attachments.iter().any(|attachment| attachment.uid == port.meta.uid));
+    for port in &obsolete {
+        object::remove(txn, state, Some(project.uid), port);
+    }
+    let mut writer = Writer { state, txn, project, vm, obsolete: &obsolete, claimed: Vec::new() };
+    for attachment in &attachments {
+        let old = existing.iter().find(|port| port.meta.uid == attachment.uid);
+        writer.write(attachment, old).map_err(|error| {
+            let field = error.field.clone().unwrap_or_default();
+            error.at(format!("spec.nics[{}].{field}", attachment.index))
+        })?;
+    }
+    Ok(())
+}
+
+/// A NIC that needs a port.
+struct Attachment<'a> {
+    /// The port's uid.
+    uid: Uuid,
+    index: u32,
+    nic: &'a Nic,
+    network: Object<Network>,
+}
+
+/// The NICs of the spec, and those that only the running guest still has.
+fn attachments<'a>(
+    state: &Snapshot,
+    project: &ProjectRef,
+    vm: &'a Object<Vm>,
+) -> Result<Vec<Attachment<'a>>> {
+    let runtime = vm.status.runtime.as_ref().filter(|_| is_live(vm));
+    let live = runtime.and_then(|runtime| runtime.hardware.as_ref());
+    let wanted = (0_u32..).zip(vm.spec.nics.iter().flatten());
+    let mut all: Vec<Attachment<'a>> = Vec::new();
+    for (index, nic) in wanted.chain((0_u32..).zip(live.into_iter().flat_map(|live| &live.nics))) {
+        let Some(name) = &nic.network else { continue };
+        let network_key = key::object::<Network>(Some(project.uid), name.as_str());
+        let network = object::get_spec::<Network>(state, &network_key)?;
+        let Some(network) = network.filter(|network| network.spec.has_ports()) else { continue };
+        let uid = port_uid(vm.meta.uid, network.meta.uid, index);
+        if all.iter().all(|other| other.uid != uid) {
+            all.push(Attachment { uid, index, nic, network });
+        }
+    }
+    Ok(all)
+}
+
+/// Planners draw no random numbers, so a port's uid is its VM's with a different random tail.
+fn port_uid(vm: Uuid, network: Uuid, nic: u32) -> Uuid {
+    let seed = network.as_u64_pair().1.wrapping_mul(16).wrapping_add(u64::from(nic) + 1);
+    let salt = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 2;
+    Uuid::from_u128(vm.as_u128() ^ u128::from(salt))
+}
+
+struct Writer<'a> {
+    state: &'a Snapshot,
+    txn: &'a mut Txn,
+    project: &'a ProjectRef,
+    vm: &'a Object<Vm>,
+    /// The ports that this transaction removes.
+    obsolete: &'a [Object<Port>],
+    /// The address rows that this transaction adds.
+    claimed: Vec<Row>,
+}
+
+impl Writer<'_> {
+    fn write(&mut self, attachment: &Attachment<'_>, old: Option<&Object<Port>>) -> Result<()> {
+        let scope = Some(self.project.uid);
+        let ipv4 = self.address(attachment, old)?;
+        let spec = self.spec(attachment, ipv4)?;
+        let name = format!("port-{:012x}", attachment.uid.as_u128() & 0xffff_ffff_ffff);
+        let port_key = key::object::<Port>(scope, &name);
+        match old {
+            Some(old) if old.spec == spec => {}
+            Some(old) => {
+                let rows = self.rows(&spec)?;
+                let new = Object { spec, ..old.clone() };
+                object::update(self.txn, self.state, scope, old, &new, rows)?;
+            }
+            None => {
+                let rows = self.rows(&spec)?;
+                let meta = Meta {
+                    name,
+                    uid: attachment.uid,
+                    generation: 1,
+                    labels: BTreeMap::new(),
+                    annotations: BTreeMap::new(),
+                    ..self.vm.meta.clone()
+                };
+                let port = Object::<Port> { meta, spec, status: PortStatus::default() };
+                object::create(self.txn, scope, &port, rows)?;
+            }
+        }
+        let before = old.map(|old| old.status.binding.clone()).unwrap_or_default();
+        let binding = binding(self.vm, &before);
+        if binding == before {
+            return Ok(());
+        }
+        object::put_section(self.txn, self.state, &port_key, BINDING, &binding, Vec::new())
+    }
+
+    fn spec(&self, attachment: &Attachment<'_>, ipv4: Option<Ipv4Addr>) -> Result<PortSpec> {
+        let Attachment { index, nic, network, .. } = attachment;
+        let mac = addressing::mac(self.vm.meta.uid, usize::try_from(*index).unwrap_or_default());
+        let network_key = key::object::<Network>(Some(self.project.uid), network.name());
+        let host_address = match (super::number(self.state, &network_key)?, network.spec.subnet) {
+            (Some(number), Some(subnet)) => {
+                ipv4.map(|ip| addressing::host_block(number, subnet).nth_v4(ip.to_bits()))
+            }
+            _ => None,
+        };
+        Ok(PortSpec {
+            network: Name::new(network.name())?,
+            network_uid: network.meta.uid,
+            vm: Name::new(self.vm.name())?,
+            vm_uid: self.vm.meta.uid,
+            nic: *index,
+            mac: addressing::format_mac(mac),
+            ipv4,
+            ipv6: network.spec.subnet6.map(|subnet| subnet.nth_v6(addressing::interface_id(mac))),
+            host_address,
+            security_groups: nic.security_groups.clone(),
+            allowed_addresses: nic.allowed_addresses.clone(),
+            bandwidth_mbps: nic.bandwidth_mbps,
+            forwards: nic.ports.clone(),
+        })
+    }
+
+    fn rows(&mut self, spec: &PortSpec) -> Result<Vec<Row>> {
+        let mut rows =
+            vec![row(PORT_VM_INDEX, &spec.vm_uid), row(ATTACHED_INDEX, &spec.network_uid)];
+        rows.extend(spec.ipv4.map(|ip| address_row(spec.network_uid, ip)));
+        for name in &spec.security_groups {
+            let (scope, field) = (Some(self.project.uid), "security_groups");
+            let group: Object<SecurityGroup> =
+                reference::find(self.state, self.txn, scope, name.as_str(), field)?;
+            rows.push(row(SECURITY_GROUP, &group.meta.uid));
+        }
+        Ok(rows)
+    }
+
+    /// The port's IPv4 address: the requested one, the one it has, or a free one.
+    fn address(
+        &mut self,
+        attachment: &Attachment<'_>,
+        old: Option<&Object<Port>>,
+    ) -> Result<Option<Ipv4Addr>> {
+        let (network, current) = (&attachment.network, old.and_then(|old| old.spec.ipv4));
+        match (attachment.nic.ip, network.spec.subnet) {
+            (Some(ip), _) if Some(ip) == current => Ok(current),
+            (Some(_), Some(_)) if current.is_some() && is_live(self.vm) => {
+                let message =
+                    format!("the address of VM \"{}\" cannot change while it runs", self.vm.name());
+                Err(Error::conflict(message).at("ip").hint("stop the VM first"))
+            }
+            (Some(ip), _) => self.claim_requested(network, ip).map(Some),
+            (None, Some(_)) if current.is_some() => Ok(current),
+            (None, Some(subnet)) => self.claim_free(attachment, subnet).map(Some),
+            (None, None) => Ok(None),
+        }
+    }
+
+    fn claim_requested(&mut self, network: &Object<Network>, ip: Ipv4Addr) -> Result<Ipv4Addr> {
+        let network_name = network.name();
+        if let Some(subnet) = network.spec.subnet {
+            let (first, last) = (subnet.nth_v4(FIRST_OFFSET), subnet.nth_v4(subnet.size() - 2));
+            if !(first..=last).contains(&ip) {
+                let message = format!("{ip} is not a guest address of network \"{network_name}\"");
+                return Err(Error::invalid("ip", message).hint(format!("use {first} to {last}")));
+            }
+        }
+        let (name, value) = address_row(network.meta.uid, ip);
+        let holder = object::indexed::<Port>(self.state, &name, &value).into_iter().next();
+        let in_use = |vm: &str| {
+            let message = format!("{ip} on network \"{network_name}\" is used by VM \"{vm}\"");
+            Error::conflict(message).at("ip").hint("choose another address, or leave it out")
+        };
+        let claim = (name.clone(), value.clone());
+        match holder {
+            _ if self.claimed.contains(&claim) => return Err(in_use(self.vm.name())),
+            None => self.txn.preconditions.push(Precondition::NoIndex(name, value)),
+            Some(port) if self.obsolete.iter().any(|old| old.meta.uid == port.meta.uid) => {}
+            Some(port) => return Err(in_use(port.spec.vm.as_str())),
+        }
+        self.claimed.push(claim);
+        Ok(ip)
+    }
+
+    fn claim_free(&mut self, attachment: &Attachment<'_>, subnet: Cidr) -> Result<Ipv4Addr> {
+        let network = &attachment.network;
+        // The last address is the broadcast address.
+        let count = subnet.size() - FIRST_OFFSET - 1;
+        let requested: Vec<_> = self.vm.spec.nics.iter().flatten().map(|nic| nic.ip).collect();
+        let free = allocate::candidates(attachment.uid, count)
+            .map(|offset| subnet.nth_v4(FIRST_OFFSET + offset))
+            .find(|ip| {
+                let claim = address_row(network.meta.uid, *ip);
+                allocate::is_free(self.state, &claim)
+                    && !self.claimed.contains(&claim)
+                    && !requested.contains(&Some(*ip))
+            });
+        let Some(ip) = free else {
+            let message = format!(
+                "network \"{}\" has no free address: all {count} of subnet {subnet} are in use",
+                network.name()
+            );
+            return Err(Error::new(Code::Exhausted, message)
+                .at("network")
+                .hint("delete VMs, or use a network with a larger subnet"));
+        };
+        self.claim_requested(network, ip)
+    }
+}
+
+fn address_row(network: Uuid, ip: Ipv4Addr) -> Row {
+    row(ADDRESS, &format!("{network}/{ip}"))
+}
+
+fn binding(vm: &Object<Vm>, before: &PortBinding) -> PortBinding {
+    let placed = node(vm).cloned();
+    let migration = vm.status.migration.as_ref().filter(|migration| !migration.still);
+    let incoming = migration.map(|migration| migration.to.clone());
+    PortBinding {
+        incoming: incoming.filter(|target| Some(target) != placed.as_ref()),
+        node: placed,
+        migrated: migration.is_some() || (before.migrated && is_live(vm)),
+    }
+}

@@ -1,0 +1,89 @@
+//! The planner of managed networks: lists the overlay's nodes and chooses the gateway.
+
+use novacron_model::cluster::node::NodeState;
+use novacron_model::network::routing::{GATEWAY, NetworkGateway, UNDERLAY, UnderlayNode};
+use novacron_model::network::{ATTACHED_INDEX, NetworkKind};
+use novacron_model::{Level, Member, Name, Network, Node, Object, Port, Result, Time};
+use novacron_store::{Key, Snapshot, Txn, object};
+
+use super::{GATEWAY_INDEX, allocate};
+use crate::admission::require_unchanged_record;
+use crate::events::{self, CONTROL, EventDraft};
+use crate::index::row;
+use crate::plan::Plan;
+use crate::storage::storage_placement::is_witness;
+
+pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Plan> {
+    let network = object::by_key::<Network>(state, network_key)?;
+    let Some(network) = network.filter(|it| it.spec.kind == NetworkKind::Managed) else {
+        return Ok(Plan::default());
+    };
+    let mut txn = Txn::new();
+    require_unchanged_record(&mut txn, state, network_key);
+    let members = object::list::<Member>(state, None);
+    let underlay: Vec<UnderlayNode> = members.iter().filter_map(underlay_node).collect();
+    let stored: Option<Vec<UnderlayNode>> = object::section(state, network_key, UNDERLAY)?;
+    if stored.unwrap_or_default() != underlay {
+        object::put_section(&mut txn, state, network_key, UNDERLAY, &underlay, Vec::new())?;
+    }
+    let is_used = !allocate::is_free(state, &row(ATTACHED_INDEX, &network.meta.uid));
+    let before = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
+    let node = if is_used { choose_gateway(state, &network, &members, before) } else { None };
+    if network.status.gateway.is_some() && node.as_ref() == before {
+        return Ok(Plan::commit(txn));
+    }
+    if let (Some(from), Some(to)) = (before, &node) {
+        let name = network.name();
+        let text = format!("the gateway of network \"{name}\" moved from \"{from}\" to \"{to}\"");
+        let (level, kind, object) = (Level::Info, "network.gateway", Some(network.reference()));
+        events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
+    }
+    let rows = vec![row(GATEWAY_INDEX, node.as_ref().map_or("", Name::as_str))];
+    object::put_section(&mut txn, state, network_key, GATEWAY, &NetworkGateway { node }, rows)?;
+    Ok(Plan::commit(txn))
+}
+
+/// The networks to reconcile after a node has changed: those that it routes for, and those without
+/// a gateway.
+pub(crate) fn networks_of_gateway(state: &Snapshot, node: &str) -> Vec<Key> {
+    [node, ""].into_iter().flat_map(|node| state.indexed(GATEWAY_INDEX, node, "")).collect()
+}
+
+fn underlay_node(member: &Object<Member>) -> Option<UnderlayNode> {
+    let (node, address) = (Name::new(member.name()).ok()?, member.spec.address.clone());
+    Some(UnderlayNode { node, number: member.spec.number, address })
+}
+
+/// Keeps the gateway while it works, because a move breaks translated connections. A new gateway is
+/// preferably a node with a replica: a worker sees the network only while it has one of its ports.
+fn choose_gateway(
+    state: &Snapshot,
+    network: &Object<Network>,
+    members: &[Object<Member>],
+    current: Option<&Name>,
+) -> Option<Name> {
+    let is_worker =
+        |node: &Name| members.iter().any(|it| it.name() == node.as_str() && !it.spec.replica);
+    let has_port = |node: &Name| {
+        let ports = object::indexed::<Port>(state, ATTACHED_INDEX, &network.meta.uid.to_string());
+        ports.iter().any(|port| port.status.binding.node.as_ref() == Some(node))
+    };
+    let is_eligible = |node: &Name, states: &[NodeState]| {
+        let found = object::get::<Node>(state, None, node.as_str()).ok().flatten();
+        found.is_some_and(|found| states.contains(&found.status.state))
+            && network.status.on(node.as_str()).is_some_and(|report| report.ready)
+            && !is_witness(state, node.as_str())
+            && (!is_worker(node) || has_port(node))
+    };
+    if current.is_some_and(|node| is_eligible(node, &[NodeState::Ready, NodeState::Suspect])) {
+        return current.cloned();
+    }
+    let mut candidates: Vec<&Name> = network.status.nodes.iter().map(|it| &it.node).collect();
+    candidates.sort_by_cached_key(|node| {
+        (is_worker(node), state.index_keys(GATEWAY_INDEX, node.as_str(), "").count())
+    });
+    let chosen = candidates.into_iter().find(|node| is_eligible(node, &[NodeState::Ready]));
+    // Without an alternative, a gateway in maintenance or with a stopped daemon still forwards.
+    let fallback = current.filter(|node| network.status.on(node.as_str()).is_some());
+    chosen.or(fallback).cloned()
+}

@@ -1,0 +1,49 @@
+//! Admission of security groups. A group can be deleted once no port is in it.
+
+use novacron_model::network::security_group::SecurityGroupStatus;
+use novacron_model::request::Draft;
+use novacron_model::{Error, Object, Port, Result, SecurityGroup};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+
+use super::SECURITY_GROUP;
+use crate::admission::{Admitted, DeleteOptions, Request, Resource};
+
+impl Resource for SecurityGroup {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        draft.spec.check()?;
+        let mut txn = Txn::new();
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        let status = SecurityGroupStatus::default();
+        request.put_new(
+            &mut txn,
+            &Object::<Self> { meta, spec: draft.spec, status },
+            Vec::new(),
+        )?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn check_change(_old: &Object<Self>, new: &Object<Self>) -> Result<()> {
+        new.spec.check()
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        let uid = old.meta.uid.to_string();
+        if let Some(port) = object::indexed::<Port>(request.state, SECURITY_GROUP, &uid).first() {
+            let (name, vm) = (old.name(), &port.spec.vm);
+            let message = format!("security group \"{name}\" is used by VM \"{vm}\"");
+            return Err(Error::conflict(message).hint("remove it from all NICs first"));
+        }
+        let mut txn = Txn::new().require(Precondition::NoIndex(SECURITY_GROUP.to_owned(), uid));
+        request.remove(&mut txn, old)?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn complete(state: &Snapshot, group: &mut Object<Self>) {
+        let count = state.index_keys(SECURITY_GROUP, &group.meta.uid.to_string(), "").count();
+        group.status.ports = u32::try_from(count).unwrap_or(u32::MAX);
+    }
+}

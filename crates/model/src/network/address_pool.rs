@@ -1,0 +1,148 @@
+//! Address pools: the external IPv4 addresses that an operator offers as floating IPs.
+
+use std::fmt;
+use std::net::Ipv4Addr;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::Cidr;
+use super::addressing::RESERVED;
+use crate::error::{Error, Result};
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
+use crate::meta::{Kind, Scope};
+
+const RANGES_MAX: usize = 64;
+const RANGE_SIZE_MAX: u32 = 1 << 16;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AddressPool;
+
+impl Kind for AddressPool {
+    const KIND: &'static str = "address-pool";
+    const PLURAL: &'static str = "address-pools";
+    const SCOPE: Scope = Scope::Cluster;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::AddressPool,
+        display_name: "address pool",
+        allows: Allows::ALL,
+        verbs: &[],
+        rbac: Rbac::of(Area::Infrastructure),
+        visibility: Visibility::Everyone,
+        // The usage would show what other tenants have.
+        redaction: Redaction::Shared(|pool| pool["status"] = serde_json::json!({})),
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::NotInProject,
+        agent: AgentWork::None,
+    };
+    type Spec = AddressPoolSpec;
+    type Status = AddressPoolStatus;
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AddressPoolSpec {
+    /// Unused addresses of a LAN that the nodes are on.
+    #[schema(min_items = 1, max_items = 64)]
+    pub ranges: Vec<AddressRange>,
+}
+
+impl AddressPoolSpec {
+    pub fn check(&self) -> Result<()> {
+        if !(1..=RANGES_MAX).contains(&self.ranges.len()) {
+            let message = format!("an address pool has 1 to {RANGES_MAX} ranges");
+            return Err(Error::invalid("spec.ranges", message));
+        }
+        for (index, range) in self.ranges.iter().enumerate() {
+            let field = format!("spec.ranges[{index}]");
+            if range.last < range.first || range.size() > RANGE_SIZE_MAX {
+                let message = format!("range {range} must have 1 to {RANGE_SIZE_MAX} addresses");
+                return Err(Error::invalid(field, message));
+            }
+            let reserved = RESERVED.into_iter().map(AddressRange::of);
+            let mut taken = reserved.chain(self.ranges[..index].iter().copied());
+            if let Some(other) = taken.find(|other| other.overlaps(*range)) {
+                let message = format!("range {range} overlaps {other}, which is not available");
+                return Err(Error::invalid(field, message));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn contains(&self, address: Ipv4Addr) -> bool {
+        self.ranges.iter().any(|range| (range.first..=range.last).contains(&address))
+    }
+
+    /// The number of addresses.
+    pub fn size(&self) -> u32 {
+        self.ranges.iter().fold(0, |sum, range| sum.saturating_add(range.size()))
+    }
+
+    /// The address at this position, counted across all ranges.
+    pub fn nth(&self, mut position: u32) -> Option<Ipv4Addr> {
+        for range in &self.ranges {
+            if position < range.size() {
+                return Some(Ipv4Addr::from_bits(range.first.to_bits() + position));
+            }
+            position -= range.size();
+        }
+        None
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AddressPoolStatus {
+    /// The number of floating IPs from this pool. Derived when read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<u32>,
+}
+
+/// IPv4 addresses from `first` to `last`, inclusive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AddressRange {
+    #[schema(value_type = String, example = "192.0.2.10")]
+    pub first: Ipv4Addr,
+    #[schema(value_type = String, example = "192.0.2.50")]
+    pub last: Ipv4Addr,
+}
+
+impl AddressRange {
+    fn of(block: Cidr) -> Self {
+        Self { first: block.nth_v4(0), last: block.nth_v4(u32::MAX) }
+    }
+
+    fn size(self) -> u32 {
+        self.last.to_bits().saturating_sub(self.first.to_bits()).saturating_add(1)
+    }
+
+    pub fn overlaps(self, other: Self) -> bool {
+        self.first <= other.last && other.first <= self.last
+    }
+}
+
+impl FromStr for AddressRange {
+    type Err = Error;
+
+    /// Reads `FIRST-LAST`, one address, or a block.
+    fn from_str(text: &str) -> Result<Self> {
+        let invalid = || {
+            Error::invalid("spec.ranges", "not a range of IPv4 addresses")
+                .hint("write 192.0.2.10-192.0.2.50 or 192.0.2.64/28")
+        };
+        let address = |text: &str| text.trim().parse::<Ipv4Addr>().map_err(|_| invalid());
+        if let Some((first, last)) = text.split_once('-') {
+            return Ok(Self { first: address(first)?, last: address(last)? });
+        }
+        let block: Cidr = text.parse()?;
+        if block.is_ipv4() { Ok(Self::of(block)) } else { Err(invalid()) }
+    }
+}
+
+impl fmt::Display for AddressRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.first, self.last)
+    }
+}

@@ -1,0 +1,110 @@
+//! Ports: the attachment of one NIC to a managed or filtered network. The server derives them from
+//! VMs.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use super::Cidr;
+use crate::compute::vm::PortForward;
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
+    WriteCheck,
+};
+use crate::meta::{Kind, Scope};
+use crate::name::Name;
+
+/// The status section with a [`PortBinding`].
+pub const BINDING: &str = "binding";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Port;
+
+impl Kind for Port {
+    const KIND: &'static str = "port";
+    const PLURAL: &'static str = "ports";
+    const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Port,
+        display_name: "port",
+        allows: Allows { create: false, update: false, delete: false },
+        verbs: &[],
+        rbac: Rbac::of(Area::Workloads),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Cascades,
+        agent: AgentWork::None,
+    };
+    type Spec = PortSpec;
+    type Status = PortStatus;
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PortSpec {
+    pub network: Name,
+    pub network_uid: Uuid,
+    pub vm: Name,
+    pub vm_uid: Uuid,
+    /// The index of the NIC in its VM.
+    pub nic: u32,
+    pub mac: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub ipv4: Option<Ipv4Addr>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub ipv6: Option<Ipv6Addr>,
+    /// The address at which nodes reach the port; unique in the cluster. Only on managed networks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub host_address: Option<Ipv4Addr>,
+    #[serde(default)]
+    pub security_groups: Vec<Name>,
+    /// Further source addresses that the guest may use.
+    #[serde(default)]
+    #[schema(value_type = Vec<String>)]
+    pub allowed_addresses: Vec<Cidr>,
+    /// The limit for each direction, in Mbit/s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth_mbps: Option<u32>,
+    /// Ports of the VM's node that are forwarded to the guest.
+    #[serde(default)]
+    pub forwards: Vec<PortForward>,
+}
+
+impl PortSpec {
+    /// The port's own addresses, IPv4 first.
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        self.ipv4.map(IpAddr::V4).into_iter().chain(self.ipv6.map(IpAddr::V6)).collect()
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PortStatus {
+    /// Writer: the planner of the port's VM.
+    #[serde(default)]
+    pub binding: PortBinding,
+}
+
+/// The nodes that have the port.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PortBinding {
+    /// The VM's node; absent until it is scheduled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<Name>,
+    /// The target of a migration in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incoming: Option<Name>,
+    /// The running guest was migrated, so it may have TCP connections that its node has not seen.
+    #[serde(default)]
+    pub migrated: bool,
+}
+
+impl PortBinding {
+    pub fn nodes(&self) -> impl Iterator<Item = &Name> {
+        self.node.iter().chain(&self.incoming)
+    }
+}

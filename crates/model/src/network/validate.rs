@@ -1,0 +1,81 @@
+//! Validation of network specs.
+
+use super::addressing::RESERVED;
+use super::{Cidr, NetworkKind, NetworkSpec};
+use crate::error::{Error, Result};
+
+/// Maximum length of a Linux interface name in bytes (`IFNAMSIZ` without the final zero).
+const LINK_NAME_MAX: usize = 15;
+
+impl NetworkSpec {
+    /// Checks that the spec has exactly the fields of its kind, with valid values.
+    pub fn check(&self) -> Result<()> {
+        let fields = [
+            ("bridge", self.bridge.is_some(), NetworkKind::Bridge),
+            ("vlan", self.vlan.is_some(), NetworkKind::Bridge),
+            ("filter", self.filter, NetworkKind::Bridge),
+            ("subnet", self.subnet.is_some(), NetworkKind::Managed),
+            ("subnet6", self.subnet6.is_some(), NetworkKind::Managed),
+            ("mtu", self.mtu.is_some(), NetworkKind::Managed),
+        ];
+        let misplaced = fields.into_iter().find(|(_, is_set, kind)| *is_set && *kind != self.kind);
+        if let Some((field, _, kind)) = misplaced {
+            let message = format!("a network of kind {} has no {field}", self.kind.as_str());
+            return Err(Error::invalid(format!("spec.{field}"), message)
+                .hint(format!("set spec.kind to {}", kind.as_str())));
+        }
+        match self.kind {
+            NetworkKind::User => Ok(()),
+            NetworkKind::Bridge => self.check_bridge(),
+            NetworkKind::Managed => self.check_managed(),
+        }
+    }
+
+    fn check_bridge(&self) -> Result<()> {
+        if self.vlan.is_some_and(|vlan| !(1..=4094).contains(&vlan)) {
+            return Err(Error::invalid("spec.vlan", "a VLAN tag must be between 1 and 4094"));
+        }
+        let message = match &self.bridge {
+            Some(bridge) if is_link_name(bridge) => return Ok(()),
+            Some(_) => format!(
+                "a bridge's name has 1 to {LINK_NAME_MAX} ASCII characters, without spaces, \
+                 \"/\" and \":\""
+            ),
+            None => "a network of kind bridge needs the name of its bridge".to_owned(),
+        };
+        Err(Error::invalid("spec.bridge", message)
+            .hint("`ip -brief link show type bridge` lists the bridges of a node"))
+    }
+
+    fn check_managed(&self) -> Result<()> {
+        let is_valid = |subnet: &Cidr| subnet.is_ipv4() && (16..=29).contains(&subnet.prefix());
+        let Some(subnet) = self.subnet.filter(is_valid) else {
+            let message = "a managed network needs an IPv4 subnet from /16 to /29";
+            return Err(Error::invalid("spec.subnet", message).hint("for example 10.10.0.0/24"));
+        };
+        if let Some(reserved) = RESERVED.into_iter().find(|reserved| reserved.overlaps(subnet)) {
+            let message = format!("subnet {subnet} overlaps the reserved block {reserved}");
+            return Err(Error::invalid("spec.subnet", message));
+        }
+        if self.subnet6.is_some_and(|subnet| !is_unicast_64(subnet)) {
+            let message = "an IPv6 subnet must be a global or unique local /64";
+            return Err(Error::invalid("spec.subnet6", message).hint("for example fd10::/64"));
+        }
+        if self.mtu.is_some_and(|mtu| !(1280..=8950).contains(&mtu)) {
+            return Err(Error::invalid("spec.mtu", "the MTU must be between 1280 and 8950"));
+        }
+        Ok(())
+    }
+}
+
+/// Whether the block is a /64 in `2000::/3` or `fc00::/7`.
+fn is_unicast_64(subnet: Cidr) -> bool {
+    let is_unicast = subnet.bits() >> 125 == 1 || subnet.bits() >> 121 == 0x7e;
+    subnet.prefix() == 64 && is_unicast
+}
+
+/// Whether the kernel accepts the interface name (`dev_valid_name`); ASCII only.
+fn is_link_name(name: &str) -> bool {
+    let invalid = |b: u8| !b.is_ascii_graphic() || b == b'/' || b == b':';
+    !matches!(name, "" | "." | "..") && name.len() <= LINK_NAME_MAX && !name.bytes().any(invalid)
+}

@@ -1,0 +1,162 @@
+//! The `NetworkDriver` trait, and the desired network state of one node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+
+use async_trait::async_trait;
+use novacron_model::compute::vm::Protocol;
+use novacron_model::network::Cidr;
+use novacron_model::network::port::PortSpec;
+use novacron_model::network::security_group::SecurityRule;
+use novacron_model::{Error, Name, Result};
+use uuid::Uuid;
+
+use crate::linux::VXLAN_PORT;
+
+/// Builds a node's data path. The data path keeps forwarding when the driver is gone, and a new
+/// driver adopts it.
+#[async_trait]
+pub trait NetworkDriver: Send + Sync + 'static {
+    /// Checks that this node has the privileges and programs for networks with ports.
+    fn check(&self) -> Result<()>;
+
+    /// Makes the data path match `desired`, and removes networks that it does not list. Idempotent.
+    /// With `repair`, it also rewrites the parts that it believes to be current.
+    async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures;
+}
+
+/// The parts of the desired state that are not in effect.
+#[derive(Debug, Clone, Default)]
+pub struct Failures {
+    /// The rules and addresses of the node itself.
+    pub host: Option<Error>,
+    pub networks: BTreeMap<Uuid, Error>,
+}
+
+impl Failures {
+    pub fn is_empty(&self) -> bool {
+        self.host.is_none() && self.networks.is_empty()
+    }
+}
+
+/// The driver of simulated nodes, whose guests send no packets.
+#[derive(Debug, Clone, Copy)]
+pub struct SimulatedNetworks;
+
+#[async_trait]
+impl NetworkDriver for SimulatedNetworks {
+    fn check(&self) -> Result<()> {
+        Ok(())
+    }
+
+    async fn apply(&self, _desired: NodeNetworks, _repair: bool) -> Failures {
+        Failures::default()
+    }
+}
+
+/// The desired network state of a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeNetworks {
+    pub networks: Vec<NetworkConfig>,
+    /// The underlay addresses of all cluster members.
+    pub members: BTreeSet<Ipv4Addr>,
+    /// Translations of the floating IPs that this node is the gateway for.
+    pub floating: Vec<Translation>,
+    /// Translations of this node's own ports.
+    pub forwards: Vec<Translation>,
+    /// Floating IPs that processes of this node listen on, with their ports.
+    pub held: BTreeMap<Ipv4Addr, Vec<u16>>,
+    /// The VMs whose guests must not connect to the node's loopback addresses.
+    pub confined: BTreeSet<Uuid>,
+}
+
+/// A destination NAT to the host address of a port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Translation {
+    /// The unspecified address stands for all addresses of the node.
+    pub address: Ipv4Addr,
+    /// The protocol, the external port and the guest's port; `None` translates all traffic, in
+    /// both directions.
+    pub port: Option<(Protocol, u16, u16)>,
+    pub target: Ipv4Addr,
+}
+
+impl Translation {
+    /// Checks that the address is one of the node's, and that no process listens on the port.
+    pub fn check_free(&self) -> Result<()> {
+        let Some((protocol, port, _)) = self.port else { return Ok(()) };
+        let bound = match protocol {
+            Protocol::Tcp => TcpListener::bind((self.address, port)).map(drop),
+            Protocol::Udp if port == VXLAN_PORT => Err(ErrorKind::AddrInUse.into()),
+            Protocol::Udp => UdpSocket::bind((self.address, port)).map(drop),
+        };
+        bound.map_err(|error| {
+            Error::conflict(format!("port {port} on {} cannot be forwarded: {error}", self.address))
+                .hint("forward another port")
+        })
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NetworkConfig {
+    pub uid: Uuid,
+    pub name: Name,
+    /// Whether spoofing is blocked and security groups apply.
+    pub filtered: bool,
+    pub uplink: Uplink,
+    /// The ports on all nodes.
+    pub ports: Vec<PortConfig>,
+    /// The rules of the security groups of this node's ports.
+    pub groups: BTreeMap<Name, Vec<SecurityRule>>,
+}
+
+impl NetworkConfig {
+    pub fn overlay(&self) -> Option<&Overlay> {
+        match &self.uplink {
+            Uplink::Overlay(overlay) => Some(overlay),
+            Uplink::Bridge { .. } => None,
+        }
+    }
+
+    pub fn local_ports(&self) -> impl Iterator<Item = &PortConfig> {
+        self.ports.iter().filter(|port| port.is_local)
+    }
+}
+
+/// The connection of a network's ports to those on other nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Uplink {
+    Overlay(Overlay),
+    /// The operator's bridge.
+    Bridge {
+        bridge: String,
+        vlan: Option<u16>,
+    },
+}
+
+/// The VXLAN overlay and the router of a managed network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Overlay {
+    pub number: u16,
+    pub subnet: Cidr,
+    pub subnet6: Option<Cidr>,
+    pub mtu: u32,
+    /// This node's address on the router link.
+    pub node: Ipv4Addr,
+    /// The gateway's address on the router link; `None` if this node translates outbound traffic.
+    pub gateway: Option<Ipv4Addr>,
+    /// The underlay addresses of the other nodes, by their addresses on the router link.
+    pub peers: BTreeMap<Ipv4Addr, Ipv4Addr>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PortConfig {
+    pub spec: PortSpec,
+    /// The guest is on this node, or migrates to it.
+    pub is_local: bool,
+    /// The underlay addresses of the other nodes that have the guest; two during a migration.
+    pub remote: Vec<Ipv4Addr>,
+    /// The guest may have TCP connections that this node has not seen.
+    pub migrated: bool,
+}

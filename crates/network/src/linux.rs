@@ -1,0 +1,278 @@
+//! The network driver for the Linux kernel's data path. Each network has a namespace on each node
+//! that needs it, so subnets may overlap and connection tracking is separate.
+//!
+//! ```text
+//!   node                    namespace of a managed network
+//!   ncuN ────── veth ────── up0 ── router ── br0 ──┬── taps of the guests
+//!                                    │             └── vx0 ── VXLAN: the guests' frames
+//!                                    └── rt0 ───────────────── VXLAN: router to router
+//! ```
+//!
+//! Every node answers for the router's address. Outbound traffic crosses `rt0` to the gateway node.
+//! The router maps the subnet to a block of host addresses on `up0`, and the node translates those
+//! to floating IPs or to its own address.
+//!
+//! * `process`: the process that keeps a namespace alive.
+//! * `overlay`, `bridged`: the links of the two kinds of uplink.
+//! * `port_rules`, `router_rules`, `host_rules`: nftables rulesets, each replaced atomically.
+//! * `dnsmasq`: DHCP, router advertisements and DNS.
+//! * `host`: the node's rules, floating IPs and Docker's firewall.
+
+mod bridged;
+mod dnsmasq;
+mod host;
+mod host_rules;
+mod overlay;
+mod port_rules;
+mod process;
+mod router_rules;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use novacron_model::{Error, Result};
+use uuid::Uuid;
+
+use crate::driver::{Failures, NetworkConfig, NetworkDriver, NodeNetworks, Uplink};
+use crate::namespace::{self, Namespace};
+use host::Host;
+use process::Holder;
+
+/// The UDP port of VXLAN.
+pub const VXLAN_PORT: u16 = 4789;
+
+/// Returns the user id of a VM's guest process.
+pub type GuestUser = fn(Uuid) -> u32;
+
+pub struct LinuxNetworks {
+    state: Arc<Mutex<State>>,
+}
+
+impl LinuxNetworks {
+    /// Without `guest_user`, guests are not kept from the node's loopback addresses.
+    pub fn new(data_dir: &Path, guest_user: Option<GuestUser>) -> Self {
+        let dir = namespace::networks_dir(data_dir);
+        // Tells the tables and files of two daemons on one machine apart.
+        let hash = dir.as_os_str().as_encoded_bytes().iter().fold(0x811c_9dc5_u32, |hash, byte| {
+            (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
+        });
+        let tag = format!("{hash:08x}");
+        let public_dir = Path::new("/run").join(format!("novacron-{tag}"));
+        let host = Host::new(dir.join("host"), tag, guest_user);
+        let state = State { dir, public_dir, host, instances: BTreeMap::new() };
+        Self { state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// Checks that this process has the privileges and programs for networks with ports.
+    pub fn check_requirements() -> Result<()> {
+        if !rustix::process::geteuid().is_root() || crate::privileges::missing_privilege().is_some()
+        {
+            return Err(Error::unsupported("managed networks need root")
+                .hint("run the server as root, or use a network of kind user"));
+        }
+        let programs = [("ip", "iproute2"), ("nft", "nftables"), ("dnsmasq", "dnsmasq-base")];
+        match programs.into_iter().find(|(program, _)| namespace::find_program(program).is_none()) {
+            Some((program, package)) => {
+                Err(Error::unsupported(format!("managed networks need the program {program}"))
+                    .hint(format!("apt install {package}")))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+#[async_trait]
+impl NetworkDriver for LinuxNetworks {
+    fn check(&self) -> Result<()> {
+        Self::check_requirements()
+    }
+
+    async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures {
+        let state = Arc::clone(&self.state);
+        let uids: Vec<Uuid> = desired.networks.iter().map(|network| network.uid).collect();
+        let work =
+            move || state.lock().unwrap_or_else(PoisonError::into_inner).apply(&desired, repair);
+        tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
+            let error = Error::internal(format!("the network driver failed: {error}"));
+            let networks = uids.into_iter().map(|uid| (uid, error.clone())).collect();
+            Failures { host: Some(error), networks }
+        })
+    }
+}
+
+struct State {
+    dir: PathBuf,
+    /// Holds the files that dnsmasq reads after it has dropped root.
+    public_dir: PathBuf,
+    host: Host,
+    instances: BTreeMap<Uuid, Instance>,
+}
+
+/// One network on this node.
+struct Instance {
+    holder: Holder,
+    /// The configuration that is in effect.
+    applied: Option<NetworkConfig>,
+}
+
+impl State {
+    fn apply(&mut self, desired: &NodeNetworks, repair: bool) -> Failures {
+        let mut failures = Failures::default();
+        for uid in self.existing() {
+            if desired.networks.iter().all(|network| network.uid != uid)
+                && let Err(error) = self.remove(uid)
+            {
+                failures.networks.insert(uid, error);
+            }
+        }
+        // No uplink may exist before the node is protected from it.
+        let protected = self.host.apply_rules(desired, repair);
+        for network in &desired.networks {
+            let result = Self::require(&protected).and_then(|()| self.ensure(network, repair));
+            if let Err(error) = result {
+                failures.networks.insert(network.uid, error);
+            }
+        }
+        failures.host = protected.and_then(|()| self.host.apply_addresses(desired, repair)).err();
+        failures
+    }
+
+    fn require(protected: &Result<()>) -> Result<()> {
+        LinuxNetworks::check_requirements().and_then(|()| protected.clone())
+    }
+
+    /// The networks that this or an earlier daemon has set up.
+    fn existing(&self) -> Vec<Uuid> {
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        entries.filter_map(|entry| Uuid::parse_str(entry.file_name().to_str()?).ok()).collect()
+    }
+
+    fn files(&self, uid: Uuid) -> dnsmasq::Files {
+        let name = uid.to_string();
+        dnsmasq::Files { dir: self.dir.join(&name), public_dir: self.public_dir.join(name) }
+    }
+
+    fn ensure(&mut self, network: &NetworkConfig, repair: bool) -> Result<()> {
+        let previous = self.instances.remove(&network.uid);
+        let (holder, applied) = previous.map(|it| (it.holder, it.applied)).unzip();
+        let files = self.files(network.uid);
+        let holder = match holder {
+            Some(holder) if holder.is_alive() => holder,
+            lost => Holder::adopt_or_start(&files.dir, lost, files.pid())?,
+        };
+        let applied = applied.flatten().filter(|_| !repair);
+        let result = configure(&holder, &files, network, applied.as_ref());
+        let applied = result.is_ok().then(|| network.clone());
+        self.instances.insert(network.uid, Instance { holder, applied });
+        result
+    }
+
+    fn remove(&mut self, uid: Uuid) -> Result<()> {
+        let files = self.files(uid);
+        let known = self.instances.remove(&uid).map(|instance| instance.holder);
+        let holder = known.or_else(|| Holder::adopt(&files.dir));
+        if let Some(holder) = &holder {
+            // A tap can keep the namespace alive, but must not keep its uplinks.
+            let links = link_names(&holder.namespace)?;
+            let uplinks = ["vx0", "rt0", "up0", "lan0"].into_iter();
+            let present = uplinks.filter(|name| links.iter().any(|link| link == name));
+            let deletions: Vec<_> = present.map(|name| format!("link delete {name}")).collect();
+            holder.namespace.batch("ip", &[], &deletions)?;
+        }
+        files.remove();
+        if let Some(holder) = holder {
+            holder.stop();
+        }
+        fs::remove_dir_all(&files.dir).map_err(|error| io_failed(&files.dir, &error))
+    }
+}
+
+/// Applies the parts of a network that differ from `applied`. The rules come first, so that no link
+/// forwards without them.
+fn configure(
+    holder: &Holder,
+    files: &dnsmasq::Files,
+    network: &NetworkConfig,
+    applied: Option<&NetworkConfig>,
+) -> Result<()> {
+    if applied == Some(network) {
+        return Ok(());
+    }
+    let namespace = &holder.namespace;
+    if network.filtered {
+        if applied.is_none() {
+            enable_bridge_conntrack(namespace)?;
+        }
+        let ruleset = port_rules::ruleset(network);
+        if applied.is_none_or(|applied| port_rules::ruleset(applied) != ruleset) {
+            namespace.run("nft", &["-f", "-"], &ruleset)?;
+        }
+    }
+    match &network.uplink {
+        Uplink::Bridge { bridge, vlan } => bridged::ensure(holder, network.uid, bridge, *vlan),
+        Uplink::Overlay(config) => {
+            if applied.and_then(NetworkConfig::overlay) != Some(config) {
+                overlay::ensure_links(holder, network.uid, config)?;
+            }
+            let entries = overlay::Entries::of(network, config);
+            let before = applied.and_then(|it| Some(overlay::Entries::of(it, it.overlay()?)));
+            if before.as_ref() != Some(&entries) {
+                entries.apply(namespace)?;
+            }
+            files.ensure(namespace, network, config)
+        }
+    }
+}
+
+/// Passes bridged packets through connection tracking, in this namespace only.
+fn enable_bridge_conntrack(namespace: &Namespace) -> Result<()> {
+    for (module, proof) in [("br_netfilter", "bridge"), ("nf_conntrack", "nf_conntrack_max")] {
+        if !Path::new("/proc/sys/net").join(proof).exists() {
+            Namespace::HOST.run("modprobe", &[module], "")?;
+        }
+    }
+    namespace.sysctl(&[
+        ("bridge/bridge-nf-call-iptables", "1"),
+        ("bridge/bridge-nf-call-ip6tables", "1"),
+        // A node sees only part of a connection whose guest migrates.
+        ("netfilter/nf_conntrack_tcp_be_liberal", "1"),
+    ])
+}
+
+fn link_names(namespace: &Namespace) -> Result<Vec<String>> {
+    let links = namespace.list("ip", &["link", "show"])?;
+    Ok(links.iter().filter_map(|link| link["ifname"].as_str()).map(str::to_owned).collect())
+}
+
+fn io_failed(path: &Path, error: &std::io::Error) -> Error {
+    Error::unavailable(format!("cannot write {}: {error}", path.display()))
+}
+
+/// Formats an nftables set, such as `{ 1, 2 }`. It must not be empty.
+fn set<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    format!("{{ {} }}", items.join(", "))
+}
+
+/// Formats a chain that other rules jump to.
+fn chain(name: &str, rules: &[String]) -> String {
+    format!("chain {name} {{\n{}\n}}", rules.join("\n"))
+}
+
+/// Formats a base chain. `hook` is its type, hook and priority.
+fn base_chain(name: &str, hook: &str, rules: &[String]) -> String {
+    format!("chain {name} {{\ntype {hook};\n{}\n}}", rules.join("\n"))
+}
+
+/// Formats the commands that replace a table in one transaction.
+fn table(name: &str, parts: &[String]) -> String {
+    format!("table {name}\ndelete table {name}\ntable {name} {{\n{}\n}}\n", parts.join("\n"))
+}
+
+/// One rule or command per line of the text.
+fn lines(text: &str) -> Vec<String> {
+    text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
+}

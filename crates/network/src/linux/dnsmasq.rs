@@ -1,0 +1,165 @@
+//! Runs dnsmasq in a managed network's namespace, for DHCP, router advertisements and DNS.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use novacron_model::Result;
+use rustix::process::Signal;
+
+use super::process::{has_argument, signal};
+use super::{io_failed, lines};
+use crate::driver::{NetworkConfig, Overlay};
+use crate::namespace::Namespace;
+
+/// The real servers behind systemd-resolved, whose stub is on the node's loopback interface.
+const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
+const CONFIG: &str = "dnsmasq.conf";
+const PID: &str = "dnsmasq.pid";
+/// Every reservation that the running process has had.
+const RESERVED: &str = "reserved";
+
+/// The files of one network.
+pub(super) struct Files {
+    pub dir: PathBuf,
+    /// Readable by dnsmasq after it has dropped root.
+    pub public_dir: PathBuf,
+}
+
+impl Files {
+    /// The id of the running dnsmasq.
+    pub fn pid(&self) -> Option<u32> {
+        let pid = fs::read_to_string(self.dir.join(PID)).ok()?.trim().parse().ok()?;
+        has_argument(pid, &self.dir.join(CONFIG)).then_some(pid)
+    }
+
+    /// Starts dnsmasq, or makes it read its changed host lists.
+    pub fn ensure(
+        &self,
+        namespace: &Namespace,
+        network: &NetworkConfig,
+        overlay: &Overlay,
+    ) -> Result<()> {
+        for dir in self.public_dir.parent().into_iter().chain([self.public_dir.as_path()]) {
+            let created = fs::create_dir_all(dir);
+            let opened =
+                created.and_then(|()| fs::set_permissions(dir, Permissions::from_mode(0o755)));
+            opened.map_err(|error| io_failed(dir, &error))?;
+        }
+        let names = network.ports.iter().flat_map(|port| {
+            port.spec.addresses().into_iter().map(move |ip| format!("{ip} {}", port.spec.vm))
+        });
+        let leases = network.local_ports().filter_map(|port| {
+            Some(format!("{},{},{}", port.spec.mac, port.spec.ipv4?, port.spec.vm))
+        });
+        let (names, leases): (Vec<String>, Vec<String>) = (names.collect(), leases.collect());
+        let is_reconfigured = update(&self.dir.join(CONFIG), &self.config(network, overlay))?;
+        let has_new_names = update(&self.public_dir.join("hosts"), &names)?;
+        let has_new_leases = update(&self.public_dir.join("leases"), &leases)?;
+        let past = fs::read_to_string(self.dir.join(RESERVED)).unwrap_or_default();
+        let mut reserved: BTreeSet<String> = past.lines().map(str::to_owned).collect();
+        match self.pid() {
+            Some(pid) if !is_reconfigured && !is_reassigned(&reserved, &leases) => {
+                if has_new_names || has_new_leases {
+                    signal(pid, Signal::HUP);
+                }
+            }
+            _ => {
+                self.stop();
+                reserved.clear();
+                let config = format!("--conf-file={}", self.dir.join(CONFIG).display());
+                namespace.run("dnsmasq", &[&config], "")?;
+            }
+        }
+        reserved.extend(leases);
+        update(&self.dir.join(RESERVED), &Vec::from_iter(reserved)).map(drop)
+    }
+
+    fn config(&self, network: &NetworkConfig, overlay: &Overlay) -> Vec<String> {
+        let Overlay { subnet, mtu, .. } = overlay;
+        let (name, first) = (&network.name, subnet.address());
+        let (public, pid_file) = (self.public_dir.display(), self.dir.join(PID));
+        let netmask = std::net::Ipv4Addr::from_bits(!(subnet.size() - 1));
+        let resolvers = if Path::new(RESOLVED).exists() { RESOLVED } else { "/etc/resolv.conf" };
+        let mut config = lines(&format!(
+            "interface=br0
+             except-interface=lo
+             no-hosts
+             addn-hosts={public}/hosts
+             resolv-file={resolvers}
+             domain={name}.internal
+             local=/{name}.internal/
+             expand-hosts
+             domain-needed
+             dhcp-range={first},static,{netmask},1h
+             dhcp-hostsfile={public}/leases
+             dhcp-option-force=option:mtu,{mtu}
+             dhcp-authoritative
+             dhcp-ignore-clid
+             dhcp-ignore-names
+             dhcp-lease-max=65536
+             leasefile-ro
+             no-ping
+             quiet-dhcp
+             quiet-dhcp6
+             quiet-ra
+             pid-file=\"{}\"",
+            pid_file.display()
+        ));
+        if let Some(subnet) = overlay.subnet6 {
+            config.push(format!("dhcp-range={},ra-stateless,64", subnet.address()));
+            config.push(format!("ra-param=br0,mtu:{mtu},600"));
+        }
+        config
+    }
+
+    fn stop(&self) {
+        let Some(pid) = self.pid() else { return };
+        signal(pid, Signal::KILL);
+        // Its sockets stay open until its last thread has exited.
+        let sockets = PathBuf::from(format!("/proc/{pid}/fd"));
+        for _ in 0..1000 {
+            if fs::read_dir(&sockets).into_iter().flatten().next().is_none() {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+    }
+
+    /// Stops dnsmasq and removes its public files.
+    pub fn remove(&self) {
+        self.stop();
+        // Only managed networks have the directory, and other networks may still use its parent.
+        let _ = fs::remove_dir_all(&self.public_dir);
+        let _ = self.public_dir.parent().map(fs::remove_dir);
+    }
+}
+
+/// Whether an address now belongs to another MAC address. dnsmasq would not offer it until the old
+/// lease has expired.
+fn is_reassigned(past: &BTreeSet<String>, leases: &[String]) -> bool {
+    fn parts(lease: &str) -> (Option<&str>, Option<&str>) {
+        let mut fields = lease.split(',');
+        (fields.next(), fields.next())
+    }
+    let owners: BTreeMap<_, _> =
+        past.iter().map(|it| parts(it)).map(|(mac, ip)| (ip, mac)).collect();
+    let mut current = leases.iter().map(|lease| parts(lease));
+    current.any(|(mac, ip)| owners.get(&ip).is_some_and(|owner| *owner != mac))
+}
+
+/// Replaces a file if its content differs, and returns whether it did.
+fn update(path: &Path, content: &[String]) -> Result<bool> {
+    let text = content.join("\n") + "\n";
+    if fs::read_to_string(path).is_ok_and(|current| current == text) {
+        return Ok(false);
+    }
+    let staged = path.with_extension("new");
+    fs::write(&staged, text)
+        .and_then(|()| fs::set_permissions(&staged, Permissions::from_mode(0o644)))
+        .and_then(|()| fs::rename(&staged, path))
+        .map_err(|error| io_failed(path, &error))?;
+    Ok(true)
+}

@@ -1,0 +1,156 @@
+//! Applies the node's own part: its nftables table, its floating IPs, and Docker's firewall.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use novacron_model::Result;
+use novacron_model::compute::vm::Protocol;
+
+use super::overlay::UPLINK_PREFIX;
+use super::{GuestUser, host_rules, io_failed, table};
+use crate::arp;
+use crate::driver::{NodeNetworks, Translation};
+use crate::namespace::{Namespace, find_program};
+
+pub(super) struct Host {
+    /// Exists while the node may have a table or floating IPs. Without it, a daemon that needs
+    /// neither runs no command at all.
+    marker: PathBuf,
+    tag: String,
+    guest_user: Option<GuestUser>,
+    chains: Option<Vec<String>>,
+    addresses: Option<BTreeSet<Ipv4Addr>>,
+    translations: Vec<Translation>,
+}
+
+impl Host {
+    pub fn new(marker: PathBuf, tag: String, guest_user: Option<GuestUser>) -> Self {
+        Self { marker, tag, guest_user, chains: None, addresses: None, translations: Vec::new() }
+    }
+
+    pub fn apply_rules(&mut self, desired: &NodeNetworks, repair: bool) -> Result<()> {
+        let users = self.guest_user.into_iter();
+        let confined = users.flat_map(|user| desired.confined.iter().copied().map(user)).collect();
+        let chains = host_rules::chains(desired, &confined);
+        let is_current = !repair && self.chains.as_ref() == Some(&chains);
+        if is_current || (chains.is_empty() && !self.marker.exists()) {
+            return Ok(());
+        }
+        self.chains = None;
+        let created = self.marker.parent().map_or(Ok(()), fs::create_dir_all);
+        let marked = created.and_then(|()| fs::write(&self.marker, ""));
+        marked.map_err(|error| io_failed(&self.marker, &error))?;
+        // An address must not outlast the rules that keep it from the node's services.
+        self.remove_addresses(&host_rules::floating_addresses(desired))?;
+        let name = format!("inet novacron_{}", self.tag);
+        let mut script = table(&name, &chains);
+        if chains.is_empty() {
+            script = format!("table {name}\ndelete table {name}\n");
+        }
+        Namespace::HOST.run("nft", &["-f", "-"], &script)?;
+        self.forget_connections(desired);
+        let routes = desired.networks.iter().any(|network| network.overlay().is_some());
+        if routes {
+            Namespace::HOST.sysctl(&[("ipv4/ip_forward", "1")])?;
+        }
+        self.open_docker_firewall(routes)?;
+        if chains.is_empty() {
+            fs::remove_file(&self.marker).map_err(|error| io_failed(&self.marker, &error))?;
+        }
+        self.chains = Some(chains);
+        Ok(())
+    }
+
+    /// Adds the floating IPs to a link of their own; Linux answers ARP for them on every link.
+    pub fn apply_addresses(&mut self, desired: &NodeNetworks, repair: bool) -> Result<()> {
+        let wanted = host_rules::floating_addresses(desired);
+        let before = self.addresses.take().filter(|_| !repair).unwrap_or_default();
+        if !wanted.is_subset(&before) {
+            let link = self.address_link();
+            let mut commands = Vec::new();
+            if self.current_addresses()?.is_none() {
+                commands.push(format!("link add {link} type bridge"));
+            }
+            commands.push(format!("link set {link} alias novacron:floating-ips up"));
+            commands.extend(wanted.iter().map(|ip| format!("address replace {ip}/32 dev {link}")));
+            Namespace::HOST.batch("ip", &[], &commands)?;
+            arp::announce(&wanted.difference(&before).copied().collect::<Vec<_>>())?;
+        }
+        self.addresses = Some(wanted);
+        Ok(())
+    }
+
+    fn address_link(&self) -> String {
+        format!("ncv{}", self.tag)
+    }
+
+    /// The floating IPs that the node has; `None` if their link does not exist.
+    fn current_addresses(&self) -> Result<Option<Vec<Ipv4Addr>>> {
+        let links = Namespace::HOST.list("ip", &["address", "show", "type", "bridge"])?;
+        let name = self.address_link();
+        Ok(links.iter().find(|link| link["ifname"] == name.as_str()).map(|link| {
+            let addresses = link["addr_info"].as_array().into_iter().flatten();
+            addresses.filter_map(|address| address["local"].as_str()?.parse().ok()).collect()
+        }))
+    }
+
+    fn remove_addresses(&self, keep: &BTreeSet<Ipv4Addr>) -> Result<()> {
+        let Some(current) = self.current_addresses()? else { return Ok(()) };
+        let link = self.address_link();
+        let commands: Vec<String> = if keep.is_empty() {
+            vec![format!("link delete {link}")]
+        } else {
+            let stale = current.iter().filter(|address| !keep.contains(*address));
+            stale.map(|address| format!("address delete {address}/32 dev {link}")).collect()
+        };
+        Namespace::HOST.batch("ip", &[], &commands)
+    }
+
+    /// Drops the tracked connections of removed translations, which would keep their old target.
+    fn forget_connections(&mut self, desired: &NodeNetworks) {
+        let current = [&desired.floating[..], &desired.forwards[..]].concat();
+        let before = std::mem::replace(&mut self.translations, current);
+        for removed in before.iter().filter(|old| !self.translations.contains(old)) {
+            let (address, target) = (removed.address.to_string(), removed.target.to_string());
+            let mut inbound = vec!["-D", "--dst-nat", "--reply-src", target.as_str()];
+            if !removed.address.is_unspecified() {
+                inbound.extend(["--orig-dst", address.as_str()]);
+            }
+            let port = removed.port.map(|(protocol, port, _)| (protocol, port.to_string()));
+            if let Some((protocol, port)) = &port {
+                let protocol = if *protocol == Protocol::Udp { "udp" } else { "tcp" };
+                inbound.extend(["-p", protocol, "--orig-port-dst", port.as_str()]);
+            }
+            // The program is optional, and also fails if no connection matches.
+            let _ = Namespace::HOST.run("conntrack", &inbound, "");
+            if port.is_none() {
+                let outbound = ["-D", "--orig-src", &target, "--reply-dst", &address];
+                let _ = Namespace::HOST.run("conntrack", &outbound, "");
+            }
+        }
+    }
+
+    /// Docker sets the policy of iptables' `FORWARD` chain to drop, which no other table overrides.
+    fn open_docker_firewall(&self, is_needed: bool) -> Result<()> {
+        if find_program("iptables").is_none() {
+            return Ok(());
+        }
+        let iptables = |arguments: &[&str]| Namespace::HOST.run("iptables", arguments, "");
+        let Ok(listed) = iptables(&["-w", "-S", "DOCKER-USER"]) else { return Ok(()) };
+        let (links, comment) = (format!("{UPLINK_PREFIX}+"), format!("novacron_{}", self.tag));
+        for direction in ["-i", "-o"] {
+            let selector = format!("{direction} {links}");
+            let exists = listed.lines().any(|it| it.contains(&selector) && it.contains(&comment));
+            if exists != is_needed {
+                let verb = if is_needed { "-I" } else { "-D" };
+                let rule = [direction, &links, "-m", "comment", "--comment", &comment];
+                iptables(
+                    &[&["-w", verb, "DOCKER-USER"][..], &rule[..], &["-j", "ACCEPT"][..]].concat(),
+                )?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,159 @@
+//! The node's own nftables table: NAT, floating IPs and port forwards, and the rules that keep
+//! guests from the node and from the underlay.
+
+use std::collections::BTreeSet;
+
+use novacron_model::compute::vm::Protocol;
+
+use super::overlay::{HOST_ADDRESS, UPLINK_PREFIX, identifiers};
+use super::{VXLAN_PORT, base_chain, lines, set};
+use crate::driver::{NetworkConfig, NodeNetworks, Translation};
+
+/// The connection mark of a port forward on one of the node's own addresses.
+const FORWARDED: &str = "0x10000000";
+/// Queries of a network's DNS forwarder, which has the first host address of its block.
+const FROM_RESOLVER: &str =
+    "ip saddr & 0.0.255.255 == 0.0.0.1 meta l4proto { tcp, udp } th dport 53";
+
+/// The chains of the table; none if the node needs no table. `confined` are the user ids that must
+/// not connect to loopback addresses.
+pub(super) fn chains(desired: &NodeNetworks, confined: &BTreeSet<u32>) -> Vec<String> {
+    let overlays = desired.networks.iter().filter_map(NetworkConfig::overlay);
+    let ids: Vec<u32> = overlays.flat_map(identifiers).collect();
+    let (mut input, mut output) = (Vec::new(), Vec::new());
+    if !ids.is_empty() {
+        let overlay = format!("udp dport {VXLAN_PORT} @th,96,24 {}", set(&ids));
+        if !desired.members.is_empty() {
+            input.push(format!("{overlay} ip saddr {} accept", set(&desired.members)));
+        }
+        input.push(format!("{overlay} drop"));
+    }
+    for (address, ports) in &desired.held {
+        // The node's services that listen on all addresses.
+        input.push(format!("ip daddr {address} socket wildcard 1 drop"));
+        if !ports.is_empty() {
+            let ports = set(ports.iter().collect::<BTreeSet<_>>());
+            input.push(format!(
+                "ip daddr {address} meta l4proto {{ tcp, udp }} th dport {ports} accept"
+            ));
+        }
+        input.push(format!("ip daddr {address} meta l4proto icmp accept"));
+    }
+    let floating = floating_addresses(desired);
+    if !floating.is_empty() {
+        input.push(format!(
+            "ip daddr {} ct state != {{ established, related }} drop",
+            set(floating)
+        ));
+    }
+    if !confined.is_empty() {
+        // QEMU forwards DNS queries to the node's resolver, which may be on a loopback address.
+        let new = format!("meta skuid {} ct state new", set(confined));
+        output.extend(lines(&format!(
+            "{new} meta l4proto {{ tcp, udp }} th dport 53 accept
+             {new} ct original ip daddr 127.0.0.0/8 reject
+             {new} ip6 daddr ::1 reject"
+        )));
+    }
+    let mut chains = Vec::new();
+    if !ids.is_empty() {
+        input.extend(guest_input());
+        // Packets that the kernel encapsulates have no owner, unlike those of user-mode networks.
+        output.push(format!(
+            "udp dport {VXLAN_PORT} meta skuid 0-4294967294 @th,96,8 {{ 0x6e, 0x6f }} drop"
+        ));
+        chains.push(base_chain("forwarding", "filter hook forward priority -1", &forward(desired)));
+        chains.extend(translation(desired));
+    }
+    if !input.is_empty() {
+        chains.push(base_chain("incoming", "filter hook input priority -1", &input));
+    }
+    if !output.is_empty() {
+        chains.push(base_chain("outgoing", "filter hook output priority -1", &output));
+    }
+    chains
+}
+
+/// The floating IPs that this node answers for.
+pub(super) fn floating_addresses(desired: &NodeNetworks) -> BTreeSet<std::net::Ipv4Addr> {
+    desired.floating.iter().map(|it| it.address).chain(desired.held.keys().copied()).collect()
+}
+
+fn guest_input() -> Vec<String> {
+    lines(&format!(
+        "iifname != \"{UPLINK_PREFIX}*\" accept
+         ct state established,related accept
+         icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
+         {FROM_RESOLVER} accept
+         drop"
+    ))
+}
+
+fn forward(desired: &NodeNetworks) -> Vec<String> {
+    let uplinks = format!("\"{UPLINK_PREFIX}*\"");
+    let mut rules = lines(&format!(
+        "iifname != {uplinks} oifname != {uplinks} accept
+         iifname {uplinks} udp dport {VXLAN_PORT} drop
+         ct state established,related accept
+         ct state invalid drop
+         oifname {uplinks} ct status dnat accept
+         oifname {uplinks} drop
+         {FROM_RESOLVER} accept
+         ct status dnat drop"
+    ));
+    if !desired.members.is_empty() {
+        rules.push(format!("ip daddr {} drop", set(&desired.members)));
+    }
+    rules
+}
+
+fn translation(desired: &NodeNetworks) -> Vec<String> {
+    let uplinks = format!("\"{UPLINK_PREFIX}*\"");
+    let (whole, single): (Vec<&Translation>, Vec<&Translation>) =
+        desired.floating.iter().partition(|it| it.port.is_none());
+    let floating: Vec<String> = single.iter().chain(&whole).map(|it| dnat(it, "")).collect();
+    let mark = format!("ct mark set ct mark | {FORWARDED}");
+    let (mut external, mut local) = (floating.clone(), floating);
+    let others = floating_addresses(desired);
+    if !others.is_empty() {
+        let skip = format!("ip daddr {} accept", set(others));
+        external.push(skip.clone());
+        local.push(skip);
+    }
+    if !desired.forwards.is_empty() {
+        // A forward never takes traffic from a service of the node.
+        external.push("socket wildcard { 0, 1 } accept".to_owned());
+    }
+    for forward in desired.forwards.iter().filter(|forward| forward.check_free().is_ok()) {
+        local.push(dnat(forward, &mark));
+        if !forward.address.is_loopback() {
+            external.push(dnat(forward, &mark));
+        }
+    }
+    // The reply must return to this node, which need not be the network's gateway.
+    let mut source =
+        vec![format!("oifname {uplinks} ct mark & {FORWARDED} != 0 snat ip to {HOST_ADDRESS}")];
+    source
+        .extend(whole.iter().map(|it| format!("ip saddr {} snat ip to {}", it.target, it.address)));
+    source.push(format!("iifname {uplinks} oifname {uplinks} snat ip to {HOST_ADDRESS}"));
+    source.push(format!("iifname {uplinks} masquerade"));
+    vec![
+        base_chain("external", "nat hook prerouting priority -101", &external),
+        base_chain("local", "nat hook output priority -101", &local),
+        base_chain("source", "nat hook postrouting priority 99", &source),
+    ]
+}
+
+fn dnat(translation: &Translation, statement: &str) -> String {
+    let Translation { address, port, target } = translation;
+    let destination = if address.is_unspecified() {
+        "meta nfproto ipv4 fib daddr type local".to_owned()
+    } else {
+        format!("ip daddr {address}")
+    };
+    let Some((protocol, port, guest)) = port else {
+        return format!("{destination} {statement} dnat ip to {target}");
+    };
+    let protocol = if *protocol == Protocol::Udp { "udp" } else { "tcp" };
+    format!("{destination} {protocol} dport {port} {statement} dnat ip to {target}:{guest}")
+}

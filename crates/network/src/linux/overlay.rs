@@ -1,0 +1,214 @@
+//! The links, routes, forwarding entries and neighbours of a managed network.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::path::Path;
+
+use novacron_model::Result;
+use novacron_model::network::addressing::{self, HOST_BLOCK, NODE_BLOCK, format_mac};
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::process::Holder;
+use super::{VXLAN_PORT, lines, link_names};
+use crate::driver::{NetworkConfig, Overlay};
+use crate::namespace::Namespace;
+
+/// The router's MAC address on every node, so that a migrated guest's ARP cache stays valid.
+pub(super) const ROUTER_MAC: &str = "02:6e:63:00:00:01";
+/// The node's address on every uplink.
+pub(super) const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 1);
+/// The start of the names of uplinks on the node.
+pub(super) const UPLINK_PREFIX: &str = "ncu";
+/// The forwarding entries of this address list the nodes that get broadcast and unknown frames.
+const FLOOD: &str = "00:00:00:00:00:00";
+
+/// The VXLAN identifiers of the guests' frames and of the router link.
+pub(super) fn identifiers(overlay: &Overlay) -> [u32; 2] {
+    [0x6e_0000, 0x6f_0000].map(|base| base + u32::from(overlay.number))
+}
+
+/// The MAC address of a node's router towards the other nodes.
+pub(super) fn node_mac(node: Ipv4Addr) -> String {
+    let [_, _, high, low] = node.octets();
+    format_mac([0x02, 0x6e, 0x63, 0x01, high, low])
+}
+
+/// The next hop of IPv6 packets on the router link.
+fn node_link_local(node: Ipv4Addr) -> Ipv6Addr {
+    Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(node.to_bits()))
+}
+
+/// Creates the missing links, and sets their addresses and routes.
+pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Result<()> {
+    let (namespace, pid, mtu) = (&holder.namespace, holder.pid, overlay.mtu);
+    let uplink = format!("{UPLINK_PREFIX}{}", overlay.number);
+    namespace.sysctl(&[
+        ("ipv4/ip_forward", "1"),
+        // Replies of guests on other nodes return through the router link.
+        ("ipv4/conf/all/rp_filter", "0"),
+        ("ipv4/conf/default/rp_filter", "0"),
+        ("ipv4/conf/all/send_redirects", "0"),
+        ("ipv4/conf/default/send_redirects", "0"),
+    ])?;
+    if overlay.subnet6.is_some() {
+        namespace
+            .sysctl(&[("ipv6/conf/all/forwarding", "1"), ("ipv6/conf/default/accept_dad", "0")])?;
+    } else if Path::new("/proc/sys/net/ipv6").exists() {
+        namespace.sysctl(&[("ipv6/conf/default/disable_ipv6", "1")])?;
+    }
+    let existing = link_names(namespace)?;
+    let is_missing = |name: &str| existing.iter().all(|link| link != name);
+    let mut on_host = Vec::new();
+    // Created from the node's namespace, which then has their UDP socket.
+    for (name, id) in ["vx0", "rt0"].into_iter().zip(identifiers(overlay)) {
+        let options = format!("id {id} dstport {VXLAN_PORT} nolearning");
+        let create = format!("link add {name} netns {pid} mtu {mtu} type vxlan {options}");
+        on_host.extend(is_missing(name).then_some(create));
+    }
+    let create = format!("link add {uplink} mtu {mtu} type veth peer name up0 netns {pid}");
+    on_host.extend(is_missing("up0").then_some(create));
+    let block = addressing::host_block(overlay.number, overlay.subnet);
+    let router = block.nth_v4(1);
+    on_host.extend(lines(&format!(
+        "link set {uplink} alias novacron:{uid} up
+         address replace {HOST_ADDRESS}/32 dev {uplink} scope link
+         route replace {block} via {router} dev {uplink} onlink src {HOST_ADDRESS}"
+    )));
+    Namespace::HOST.batch("ip", &[], &on_host)?;
+    // Lets port forwards on loopback addresses leave through the uplink.
+    Namespace::HOST.sysctl(&[(format!("ipv4/conf/{uplink}/route_localnet").as_str(), "1")])?;
+    namespace.batch("ip", &[], &router_commands(overlay, is_missing("br0")))?;
+    ensure_guest_routes(namespace, "-4")?;
+    ensure_ipv6(namespace, &uplink, overlay)
+}
+
+fn router_commands(overlay: &Overlay, create_bridge: bool) -> Vec<String> {
+    let Overlay { subnet, mtu, node, .. } = overlay;
+    let (router, prefix, mac) = (subnet.nth_v4(1), subnet.prefix(), node_mac(*node));
+    let uplink_address = addressing::host_block(overlay.number, *subnet).nth_v4(1);
+    let default = overlay.gateway.map_or_else(
+        || "throw 0.0.0.0/0".to_owned(),
+        |gateway| format!("default via {gateway} dev rt0"),
+    );
+    let create = if create_bridge { "link add br0 type bridge mcast_snooping 0" } else { "" };
+    lines(&format!(
+        "{create}
+         link set lo up
+         link set br0 address {ROUTER_MAC} mtu {mtu} up
+         link set vx0 master br0 up
+         link set rt0 address {mac} up
+         link set up0 mtu {mtu} up
+         address replace {router}/{prefix} dev br0
+         address replace {node}/16 dev rt0
+         address replace {uplink_address}/32 dev up0
+         route replace default via {HOST_ADDRESS} dev up0 onlink
+         route replace throw {HOST_BLOCK} table 100
+         route replace throw {NODE_BLOCK} table 100
+         route replace throw {subnet} table 100
+         route replace {default} table 100"
+    ))
+}
+
+/// Routes the guests' packets by table 100. The router's own use the node's uplink.
+fn ensure_guest_routes(namespace: &Namespace, family: &str) -> Result<()> {
+    let rules = namespace.list("ip", &[family, "rule", "show"])?;
+    if rules.iter().any(|rule| rule["priority"] == 100) {
+        return Ok(());
+    }
+    namespace.batch("ip", &[family], &lines("rule add pref 100 iif br0 lookup 100"))
+}
+
+fn ensure_ipv6(namespace: &Namespace, uplink: &str, overlay: &Overlay) -> Result<()> {
+    let Some(subnet) = overlay.subnet6 else { return Ok(()) };
+    let (router, transit) = (subnet.nth_v6(1), format!("fd6e:6f76:6163:{:x}", overlay.number));
+    let on_host = format!("address replace {transit}::1/64 dev {uplink} nodad");
+    Namespace::HOST.batch("ip", &["-6"], &[on_host])?;
+    let default = overlay.gateway.map_or_else(
+        || "throw ::/0".to_owned(),
+        |gateway| format!("default via {} dev rt0", node_link_local(gateway)),
+    );
+    let commands = format!(
+        "address replace {router}/64 dev br0 nodad
+         address replace {transit}::2/64 dev up0 nodad
+         route replace default via {transit}::1 dev up0
+         route replace throw {subnet} table 100
+         route replace {default} table 100"
+    );
+    namespace.batch("ip", &["-6"], &lines(&commands))?;
+    ensure_guest_routes(namespace, "-6")
+}
+
+/// A link, a MAC address and an IP address.
+type Entry = (String, String, String);
+
+/// The static entries of a network. Nothing is learned from the underlay.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Entries {
+    /// The underlay address to which frames for a MAC address are sent.
+    forwarding: BTreeSet<Entry>,
+    neighbours: BTreeSet<Entry>,
+}
+
+impl Entries {
+    pub fn of(network: &NetworkConfig, overlay: &Overlay) -> Self {
+        fn entry(link: &str, mac: &str, address: &dyn std::fmt::Display) -> Entry {
+            (link.to_owned(), mac.to_owned(), address.to_string())
+        }
+        let mut entries = Self::default();
+        for (node, underlay) in &overlay.peers {
+            let mac = node_mac(*node);
+            entries.forwarding.extend(["vx0", "rt0"].map(|link| entry(link, &mac, underlay)));
+            entries.neighbours.insert(entry("rt0", &mac, node));
+            if overlay.gateway == Some(*node) {
+                entries.forwarding.insert(entry("vx0", FLOOD, underlay));
+                let next_hop = overlay.subnet6.map(|_| node_link_local(*node));
+                entries.neighbours.extend(next_hop.map(|address| entry("rt0", &mac, &address)));
+            }
+        }
+        for port in &network.ports {
+            let (mac, addresses) = (&port.spec.mac, port.spec.addresses());
+            entries.neighbours.extend(addresses.iter().map(|address| entry("br0", mac, address)));
+            entries.forwarding.extend(port.remote.iter().map(|node| entry("vx0", FLOOD, node)));
+            // Frames for a migrating guest are flooded, so no node has to follow its switchover.
+            if let ([underlay], false) = (&port.remote[..], port.is_local) {
+                entries.forwarding.insert(entry("vx0", mac, underlay));
+            }
+        }
+        entries
+    }
+
+    /// Adds the missing entries and deletes all others.
+    pub fn apply(&self, namespace: &Namespace) -> Result<()> {
+        let current = read(&namespace.list("bridge", &["fdb", "show"])?, ["ifname", "mac", "dst"]);
+        let mut commands = Vec::new();
+        for (link, mac, underlay) in self.forwarding.difference(&current) {
+            let verb = if mac == FLOOD { "append" } else { "replace" };
+            commands.push(format!("fdb {verb} {mac} dev {link} dst {underlay} self permanent"));
+        }
+        for (link, mac, underlay) in current.difference(&self.forwarding) {
+            if mac == FLOOD || !self.forwarding.iter().any(|it| it.0 == *link && it.1 == *mac) {
+                commands.push(format!("fdb delete {mac} dev {link} dst {underlay} self"));
+            }
+        }
+        namespace.batch("bridge", &[], &commands)?;
+        let listed = namespace.list("ip", &["neigh", "show", "nud", "permanent"])?;
+        let current = read(&listed, ["dev", "lladdr", "dst"]);
+        let deletions = current
+            .difference(&self.neighbours)
+            .map(|(link, _, address)| format!("neigh delete {address} dev {link}"));
+        let additions = self.neighbours.difference(&current).map(|(link, mac, address)| {
+            format!("neigh replace {address} lladdr {mac} dev {link} nud permanent")
+        });
+        namespace.batch("ip", &[], &deletions.chain(additions).collect::<Vec<_>>())
+    }
+}
+
+/// The listed items that have all three fields.
+fn read(items: &[Value], [link, mac, address]: [&str; 3]) -> BTreeSet<Entry> {
+    let entry = |item: &Value| {
+        let field = |name: &str| item[name].as_str().map(str::to_owned);
+        Some((field(link)?, field(mac)?, field(address)?))
+    };
+    items.iter().filter_map(entry).collect()
+}

@@ -1,0 +1,253 @@
+//! The ruleset of a network's namespace: spoofing protection, security groups and bandwidth limits.
+//!
+//! The rules are in the bridge family, which knows a frame's ports. That family has no connection
+//! tracking on every kernel, so the `inet` table marks the packets of known connections, which
+//! `br_netfilter` shows to it. Rules match taps by name and exist before the taps do.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use novacron_model::Name;
+use novacron_model::network::port::PortSpec;
+use novacron_model::network::security_group::{IpProtocol, SecurityRule, TrafficDirection};
+use novacron_model::network::{Cidr, addressing};
+
+use super::{base_chain, bridged, chain, lines, router_rules, set, table};
+use crate::driver::{NetworkConfig, PortConfig, Uplink};
+
+/// The virtual router MAC addresses of VRRP, for IPv4 and IPv6.
+const VRRP_MACS: &str = "00:00:5e:00:01:00-00:00:5e:00:02:ff";
+/// Lets a migrated guest continue its TCP connections. It cannot open one: see [`ESSENTIAL`].
+pub(super) const CONTINUE_TCP: &str = "tcp flags & (syn | ack) == ack accept";
+/// Passes security groups in both directions. A SYN is always checked against the rules.
+/// 0x8035 is RARP, with which QEMU announces a migrated guest.
+const ESSENTIAL: &str = "meta mark 1 tcp flags & (syn | ack) != syn accept
+    meta mark 1 meta l4proto != tcp accept
+    ether type { arp, 0x8035 } accept
+    icmpv6 type { 130-136, 143 } accept";
+/// DHCP replies, router advertisements and redirects.
+const ROGUE_SERVERS: &str = "udp sport 67 udp dport 68 drop
+    udp sport 547 udp dport 546 drop
+    icmpv6 type { nd-router-advert, nd-redirect } drop";
+
+pub(super) fn ruleset(network: &NetworkConfig) -> String {
+    let groups = group_rules(network);
+    let mut inet = vec![
+        base_chain(
+            "track",
+            "filter hook prerouting priority -150",
+            &lines("meta mark set 0\nct state established,related meta mark set 1"),
+        ),
+        base_chain("local", "filter hook output priority -150", &lines("meta mark set 1")),
+    ];
+    let mut bridge = groups.clone();
+    if let Some(overlay) = network.overlay() {
+        inet.extend(groups);
+        inet.extend(router_rules::routing(network, overlay));
+        bridge.extend(router_rules::anycast(overlay));
+    }
+    bridge.extend([chain("essential", &lines(ESSENTIAL)), chain("rogue", &lines(ROGUE_SERVERS))]);
+    for port in network.local_ports() {
+        let tap = tap_name(&port.spec);
+        bridge.push(chain(&format!("spoof_{tap}"), &spoofing(network, &port.spec)));
+        bridge.push(chain(&format!("from_{tap}"), &egress(network, port)));
+        bridge.push(chain(&format!("to_{tap}"), &ingress(network, port)));
+    }
+    bridge.extend(dispatch(network));
+    table("inet novacron", &inet) + &table("bridge novacron", &bridge)
+}
+
+pub(super) fn tap_name(port: &PortSpec) -> String {
+    crate::tap_name(port.vm_uid, usize::try_from(port.nic).unwrap_or_default())
+}
+
+fn mac_of(port: &PortSpec) -> [u8; 6] {
+    addressing::mac(port.vm_uid, usize::try_from(port.nic).unwrap_or_default())
+}
+
+/// The base chains. A tap without a port can neither send nor receive.
+fn dispatch(network: &NetworkConfig) -> Vec<String> {
+    let uplink = match &network.uplink {
+        Uplink::Overlay(_) => "vx0",
+        Uplink::Bridge { vlan, .. } => bridged::uplink(*vlan),
+    };
+    let by_port = |selector: &str, prefix: &str| {
+        let taps = network.local_ports().map(|port| tap_name(&port.spec));
+        let verdicts = taps.map(|tap| format!("\"{tap}\" : goto {prefix}_{tap}"));
+        let verdicts = set(verdicts.chain([format!("\"{uplink}\" : accept")]));
+        [format!("{selector} vmap {verdicts}"), "drop".to_owned()]
+    };
+    vec![
+        // Before the bridge learns the source, and before connection tracking at priority 0.
+        base_chain("spoof", "filter hook prerouting priority -300", &by_port("iifname", "spoof")),
+        base_chain("egress", "filter hook prerouting priority 100", &by_port("iifname", "from")),
+        base_chain("bridged", "filter hook forward priority -200", &by_port("oifname", "to")),
+        base_chain("routed", "filter hook output priority -200", &by_port("oifname", "to")),
+    ]
+}
+
+/// The MAC addresses that a port may use.
+fn macs(port: &PortSpec) -> String {
+    let own = addressing::format_mac(mac_of(port));
+    if port.allowed_addresses.is_empty() { own } else { set([own.as_str(), VRRP_MACS]) }
+}
+
+fn spoofing(network: &NetworkConfig, port: &PortSpec) -> Vec<String> {
+    let macs = macs(port);
+    let mut rules = vec![format!("ether saddr != {macs} drop")];
+    let own =
+        port.addresses().into_iter().chain([IpAddr::V6(addressing::link_local(mac_of(port)))]);
+    let mut blocks: Vec<Cidr> = own.map(Cidr::host).chain(port.allowed_addresses.clone()).collect();
+    if port.ipv4.is_none() {
+        blocks.extend("0.0.0.0/0".parse::<Cidr>());
+    }
+    // A bridge network assigns no IPv6 addresses, so only listed ones can restrict the guest.
+    if network.overlay().is_none() && port.allowed_addresses.iter().all(|block| block.is_ipv4()) {
+        blocks.extend("::/0".parse::<Cidr>());
+    }
+    let (v4, v6): (Vec<Cidr>, Vec<Cidr>) =
+        disjoint(&blocks).into_iter().partition(|it| it.is_ipv4());
+    let v4 = set(v4);
+    rules.extend(lines(&format!(
+        "ether type ip ip saddr {v4} accept
+         ether type ip ip saddr 0.0.0.0 udp dport 67 accept
+         ether type arp arp saddr ether {macs} arp saddr ip {v4} accept
+         ether type arp arp saddr ether {macs} arp saddr ip 0.0.0.0 accept
+         ether type 0x8035 accept
+         ether type != ip6 drop"
+    )));
+    for block in &v6 {
+        // The target address of a neighbour advertisement.
+        let (mask, value) = (!block.host_mask(), block.bits());
+        let target =
+            if mask == 0 { String::new() } else { format!("@th,64,128 & {mask:#x} == {value:#x}") };
+        rules.push(format!("icmpv6 type nd-neighbor-advert {target} accept"));
+    }
+    rules.extend(lines(&format!(
+        "icmpv6 type nd-neighbor-advert drop
+         ip6 saddr {} accept
+         ip6 saddr :: icmpv6 type {{ 131, 133, 135, 143 }} accept
+         drop",
+        set(v6)
+    )));
+    rules
+}
+
+/// The blocks that no other block contains; a set must not have overlapping elements.
+fn disjoint(blocks: &[Cidr]) -> BTreeSet<Cidr> {
+    let is_covered = |block: &Cidr| {
+        blocks.iter().any(|other| other.prefix() < block.prefix() && other.overlaps(*block))
+    };
+    blocks.iter().copied().filter(|block| !is_covered(block)).collect()
+}
+
+fn limit(port: &PortSpec) -> Option<String> {
+    let bytes_per_second = u64::from(port.bandwidth_mbps?) * 125_000;
+    Some(format!("limit rate over {bytes_per_second} bytes/second drop"))
+}
+
+fn egress(network: &NetworkConfig, port: &PortConfig) -> Vec<String> {
+    let mut rules = lines("meta l4proto != tcp jump rogue");
+    rules.extend(limit(&port.spec));
+    let own = port.spec.security_groups.iter().filter_map(|name| network.groups.get(name));
+    if own.flatten().any(|rule| rule.direction == TrafficDirection::Egress) {
+        rules.push("jump essential".to_owned());
+        rules.extend(lines("udp sport 68 udp dport 67 accept\nudp sport 546 udp dport 547 accept"));
+        if let Some(overlay) = network.overlay() {
+            let dns = "meta l4proto { tcp, udp } th dport 53 accept";
+            rules.push(format!("ip daddr {} {dns}", overlay.subnet.nth_v4(1)));
+            let router6 = overlay.subnet6.map(|subnet| subnet.nth_v6(1));
+            rules.extend(router6.map(|router| format!("ip6 daddr {router} {dns}")));
+        }
+        rules.extend(group_jumps(network, port, TrafficDirection::Egress));
+    }
+    rules
+}
+
+fn ingress(network: &NetworkConfig, port: &PortConfig) -> Vec<String> {
+    // The bridge floods frames for addresses that it has not learned.
+    let unicast = "ether daddr & 01:00:00:00:00:00 == 00:00:00:00:00:00";
+    let mut rules = vec![format!("ether daddr != {} {unicast} drop", macs(&port.spec))];
+    rules.extend(limit(&port.spec));
+    if !port.spec.security_groups.is_empty() {
+        rules.push("jump essential".to_owned());
+        if network.overlay().is_none() {
+            rules.push("udp sport 67 udp dport 68 accept".to_owned());
+            rules.push("udp sport 547 udp dport 546 accept".to_owned());
+        }
+        rules.extend(group_jumps(network, port, TrafficDirection::Ingress));
+    }
+    rules
+}
+
+/// The rules that decide on a new connection of a port.
+pub(super) fn group_jumps(
+    network: &NetworkConfig,
+    port: &PortConfig,
+    direction: TrafficDirection,
+) -> Vec<String> {
+    let known = port.spec.security_groups.iter().filter(|name| network.groups.contains_key(*name));
+    let jumps = known.map(|name| format!("jump {}", group_chain(name, direction)));
+    let continues = port.migrated.then(|| CONTINUE_TCP.to_owned());
+    continues.into_iter().chain(jumps).chain(["drop".to_owned()]).collect()
+}
+
+/// Names contain only letters, digits and hyphens.
+fn identifier(prefix: &str, group: &Name) -> String {
+    format!("{prefix}_{}", group.as_str().replace('-', "_"))
+}
+
+fn group_chain(group: &Name, direction: TrafficDirection) -> String {
+    identifier(if direction == TrafficDirection::Ingress { "ingress" } else { "egress" }, group)
+}
+
+/// The member sets of the groups that rules refer to, and two chains for each group.
+fn group_rules(network: &NetworkConfig) -> Vec<String> {
+    let mut parts = Vec::new();
+    let referenced: BTreeSet<&Name> =
+        network.groups.values().flatten().filter_map(|rule| rule.group.as_ref()).collect();
+    for group in referenced {
+        let members = network.ports.iter().filter(|port| port.spec.security_groups.contains(group));
+        let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =
+            members.flat_map(|port| port.spec.addresses()).partition(IpAddr::is_ipv4);
+        for (prefix, kind, addresses) in [("ip", "ipv4_addr", v4), ("ip6", "ipv6_addr", v6)] {
+            let elements = if addresses.is_empty() {
+                String::new()
+            } else {
+                format!("elements = {}", set(addresses))
+            };
+            parts
+                .push(format!("set {} {{\ntype {kind}\n{elements}\n}}", identifier(prefix, group)));
+        }
+    }
+    for (name, rules) in &network.groups {
+        for direction in [TrafficDirection::Ingress, TrafficDirection::Egress] {
+            let selected = rules.iter().filter(|rule| rule.direction == direction);
+            let rendered: Vec<String> = selected.flat_map(render).collect();
+            parts.push(chain(&group_chain(name, direction), &rendered));
+        }
+    }
+    parts
+}
+
+fn render(rule: &SecurityRule) -> Vec<String> {
+    let protocol = match (rule.protocol, rule.ports()) {
+        (IpProtocol::Any, _) => String::new(),
+        (IpProtocol::Icmp, _) => "meta l4proto { 1, 58 }".to_owned(),
+        (protocol, None) => format!("meta l4proto {}", protocol.as_str()),
+        (protocol, Some((first, last))) if first == last => {
+            format!("{} dport {first}", protocol.as_str())
+        }
+        (protocol, Some((first, last))) => format!("{} dport {first}-{last}", protocol.as_str()),
+    };
+    let side = if rule.direction == TrafficDirection::Ingress { "saddr" } else { "daddr" };
+    let peers = match (&rule.group, rule.cidr) {
+        (Some(group), _) => ["ip", "ip6"]
+            .map(|family| format!("{family} {side} @{}", identifier(family, group)))
+            .to_vec(),
+        (None, Some(cidr)) if cidr.is_ipv4() => vec![format!("ip {side} {cidr}")],
+        (None, Some(cidr)) => vec![format!("ip6 {side} {cidr}")],
+        (None, None) => vec![String::new()],
+    };
+    peers.iter().map(|peer| format!("{peer} {protocol} accept")).collect()
+}

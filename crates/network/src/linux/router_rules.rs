@@ -1,0 +1,72 @@
+//! The nftables chains of a managed network's router.
+
+use novacron_model::network::addressing::{self, LINK_LOCAL_BLOCK, NODE_BLOCK};
+use novacron_model::network::security_group::TrafficDirection;
+
+use super::overlay::{HOST_ADDRESS, ROUTER_MAC, node_mac};
+use super::port_rules::{group_jumps, tap_name};
+use super::{base_chain, chain, lines, set};
+use crate::driver::{NetworkConfig, Overlay};
+
+/// Chains of the `inet` table: map the subnet to its host addresses, and keep guests out of the
+/// blocks that nodes use.
+pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<String> {
+    let Overlay { subnet, node, .. } = overlay;
+    let block = addressing::host_block(overlay.number, *subnet);
+    let offset = std::net::Ipv4Addr::from_bits(subnet.size() - 1);
+    let (inner, outer) = (subnet.address(), block.address());
+    let inbound = format!("iifname up0 ip daddr {block} dnat ip to ip daddr & {offset} | {inner}");
+    let outbound = format!(
+        "oifname up0 ip saddr {subnet} snat ip to ip saddr & {offset} | {outer}
+         oifname up0 masquerade
+         ip saddr {HOST_ADDRESS} snat ip to {node}"
+    );
+    let mut forward = lines(&format!(
+        "ct state established,related accept
+         iifname up0 ip saddr {{ {subnet}, {NODE_BLOCK} }} drop
+         ip daddr {{ {LINK_LOCAL_BLOCK}, {NODE_BLOCK}, 240.0.0.0-255.255.255.254 }} drop"
+    ));
+    // A routed packet is tracked before the bridge sees it. If only the bridge dropped it, the
+    // guest could still reply to it.
+    let (mut chains, mut verdicts) = (Vec::new(), Vec::new());
+    for port in network.local_ports().filter(|port| !port.spec.security_groups.is_empty()) {
+        let name = format!("to_{}", tap_name(&port.spec));
+        chains.push(chain(&name, &group_jumps(network, port, TrafficDirection::Ingress)));
+        verdicts.extend(port.spec.ipv4.map(|address| format!("{address} : goto {name}")));
+    }
+    if !verdicts.is_empty() {
+        forward.push(format!("iifname up0 ip daddr vmap {}", set(verdicts)));
+    }
+    // Invalid packets are not translated.
+    let untranslated = format!("oifname up0 ip saddr != {block} drop");
+    chains.extend([
+        base_chain("inbound", "nat hook prerouting priority -100", &[inbound]),
+        base_chain("outbound", "nat hook postrouting priority 100", &lines(&outbound)),
+        base_chain("routing", "filter hook forward priority 0", &forward),
+        base_chain("untranslated", "filter hook postrouting priority 200", &[untranslated]),
+    ]);
+    chains
+}
+
+/// Chains of the `bridge` table. Every node has the router's addresses, so each serves only its
+/// own guests, and uses addresses of its own on the overlay.
+pub(super) fn anycast(overlay: &Overlay) -> Vec<String> {
+    let (node, mac) = (overlay.node, node_mac(overlay.node));
+    let receive =
+        format!("iifname vx0 ether daddr {mac} meta pkttype set host ether daddr set {ROUTER_MAC}");
+    let input = "iifname vx0 arp operation reply accept
+                 iifname vx0 drop";
+    let unicast = "ether daddr & 01:00:00:00:00:00 == 00:00:00:00:00:00";
+    let sender = format!("arp saddr ether set {mac} arp saddr ip set {node}");
+    let send = format!(
+        "oifname != vx0 accept
+         ether type {{ ip, ip6 }} {unicast} ether saddr set {mac} accept
+         arp operation request {sender} ether saddr set {mac} accept
+         drop"
+    );
+    vec![
+        base_chain("router_receive", "filter hook prerouting priority -310", &[receive]),
+        base_chain("router_input", "filter hook input priority -200", &lines(input)),
+        base_chain("router_send", "filter hook output priority -210", &lines(&send)),
+    ]
+}
