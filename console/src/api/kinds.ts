@@ -4,9 +4,11 @@ import type { KindName } from './types'
 const PLURALS: Record<KindName, string> = {
   vm: 'vms', volume: 'volumes', image: 'images', network: 'networks', snapshot: 'snapshots', group: 'groups', task: 'tasks',
   node: 'nodes', pool: 'pools', profile: 'profiles', 'device-class': 'device-classes', project: 'projects', token: 'tokens', user: 'users',
+  repository: 'repositories', backup: 'backups', 'backup-key': 'backup-keys', 'backup-job': 'backup-jobs',
+  'backup-policy': 'backup-policies', 'boot-test': 'boot-tests', 'dr-plan': 'dr-plans',
   organization: 'organizations', role: 'roles', grant: 'grants', quota: 'quotas', provider: 'providers',
 }
-const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['node', 'pool', 'profile', 'device-class', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'provider'])
+const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['node', 'pool', 'profile', 'device-class', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'repository', 'provider'])
 
 export const ALL_KINDS = Object.keys(PLURALS) as KindName[]
 
@@ -39,6 +41,7 @@ export function readKind(text: string): KindName | undefined {
 
 /** The kind's name as used in a sentence. */
 export function displayKind(kind: string): string {
+  if (kind === 'dr-plan') return 'DR plan'
   return kind === 'vm' ? 'VM' : kind.replaceAll('-', ' ')
 }
 

@@ -12,6 +12,7 @@ type Sent<T> = T extends readonly (infer U)[]
 
 export type KindName =
   | 'vm' | 'volume' | 'image' | 'network' | 'snapshot' | 'group' | 'task' | 'node' | 'pool' | 'project' | 'token' | 'user'
+  | 'repository' | 'backup' | 'backup-key' | 'backup-job' | 'backup-policy' | 'boot-test' | 'dr-plan'
   | 'organization' | 'role' | 'grant' | 'quota' | 'provider' | 'profile' | 'device-class'
 
 /** An empty set of labels is left out. */
@@ -80,6 +81,14 @@ export type Provider = Obj<Sent<S['ProviderSpec']>, Sent<S['ProviderStatus']>>
 export type GroupRole = S['GroupRole']
 export type Snapshot = Obj<Sent<S['SnapshotSpec']>, Sent<S['SnapshotStatus']>>
 
+export type Repository = Obj<Sent<S['RepositorySpec']>, Sent<S['RepositoryStatus']>>
+export type Backup = Obj<Sent<S['BackupSpec']>, Sent<S['BackupStatus']>>
+export type BackupKey = Obj<Sent<S['BackupKeySpec']>, Sent<S['BackupKeyStatus']>>
+export type BackupJob = Obj<Sent<S['BackupJobSpec']>, Sent<S['BackupJobStatus']>>
+export type BackupPolicy = Obj<Sent<S['BackupPolicySpec']>, Sent<S['BackupPolicyStatus']>>
+export type BootTest = Obj<Sent<S['BootTestSpec']>, Sent<S['BootTestStatus']>>
+export type DrPlan = Obj<Sent<S['DrPlanSpec']>, Sent<S['DrPlanStatus']>>
+
 export type MetricSample = S['Figure']
 export type Metrics = S['Figures']
 export type MetricSummary = S['FigureSummary']
@@ -135,6 +144,13 @@ export interface Kinds {
   image: Image
   network: Network
   snapshot: Snapshot
+  repository: Repository
+  backup: Backup
+  'backup-key': BackupKey
+  'backup-job': BackupJob
+  'backup-policy': BackupPolicy
+  'boot-test': BootTest
+  'dr-plan': DrPlan
   group: Group
   task: Task
   node: Node

@@ -1,6 +1,6 @@
 // The console's pages, grouped as the sidebar shows them. The sidebar, tabs, search and keyboard shortcuts all read this table.
 import {
-  Activity, Boxes, CircleGauge, Cpu, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, Zap, type LucideIcon,
+  Activity, Archive, Boxes, CircleGauge, Cpu, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, Zap, type LucideIcon,
 } from 'lucide-react'
 
 export interface NavPage {
@@ -49,6 +49,13 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
       'Storage',
       single(HardDrive, { to: `${base}/volumes`, label: 'Volumes', key: 'd', keywords: 'disks' }),
       single(Database, { to: '/pools', label: 'Pools', key: 'p', system: true, keywords: 'nfs datastores' }),
+      tabs('Backups', Archive, [
+        { to: `${base}/backups`, label: 'Backups', keywords: 'restore boot test' },
+        { to: `${base}/backup-policies`, label: 'Backup policies', keywords: 'schedule retention replication' },
+        { to: `${base}/dr-plans`, label: 'Disaster recovery', keywords: 'dr plans failover rpo rto' },
+        { to: `${base}/repositories`, label: 'Repositories', keywords: 's3 prune verify' },
+        { to: `${base}/backup-keys`, label: 'Backup keys', keywords: 'export import' },
+      ]),
     ),
     group('Network', single(Network, { to: `${base}/networks`, label: 'Networks', key: 'w', keywords: 'bridges nat' })),
     group(

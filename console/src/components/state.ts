@@ -32,6 +32,18 @@ const STYLES: Record<string, StateStyle> = {
   info: { tone: 'idle', shape: 'info' },
   warning: { tone: 'warn', shape: 'alert' },
   error: { tone: 'bad', shape: 'alert' },
+  scheduled: { tone: 'ok', shape: 'clock' },
+  overdue: { tone: 'warn', shape: 'alert' },
+  damaged: { tone: 'bad', shape: 'alert' },
+  restoring: { tone: 'busy', shape: 'spin' },
+  booting: { tone: 'busy', shape: 'spin' },
+  passed: { tone: 'ok', shape: 'check' },
+  inconclusive: { tone: 'warn', shape: 'info' },
+  at_risk: { tone: 'warn', shape: 'alert' },
+  testing: { tone: 'busy', shape: 'spin' },
+  failing_over: { tone: 'busy', shape: 'spin' },
+  failed_over: { tone: 'ok', shape: 'check' },
+  up: { tone: 'ok', shape: 'check' },
   in_progress: { tone: 'busy', shape: 'spin' },
 }
 

@@ -17,6 +17,12 @@ export function refHref(ref: ObjectRef): string | undefined {
       return `${base}/networks`
     case 'group':
       return `${base}/groups`
+    case 'backup':
+      return `${base}/backups/${ref.name}`
+    case 'backup-policy':
+      return `${base}/backup-policies/${ref.name}`
+    case 'dr-plan':
+      return `${base}/dr-plans/${ref.name}`
     case 'node':
       return `/nodes/${ref.name}`
     case 'pool':

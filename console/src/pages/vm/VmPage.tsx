@@ -22,12 +22,13 @@ const Serial = lazy(() => import('./Serial').then((module) => ({ default: module
 const Screen = lazy(() => import('./Screen').then((module) => ({ default: module.Screen })))
 const VmHardware = lazy(() => import('./hardware/VmHardware').then((module) => ({ default: module.VmHardware })))
 const VmSnapshots = lazy(() => import('./snapshots/VmSnapshots').then((module) => ({ default: module.VmSnapshots })))
+const VmBackups = lazy(() => import('../backups/BackupsPage').then((module) => ({ default: module.VmBackups })))
 const VmPlacement = lazy(() => import('./VmPlacement').then((module) => ({ default: module.VmPlacement })))
 const VmSpec = lazy(() => import('./VmSpec').then((module) => ({ default: module.VmSpec })))
 
 const TABS: [string, string][] = [
   ['overview', 'Overview'], ['serial', 'Serial'], ['screen', 'Screen'], ['hardware', 'Hardware'], ['snapshots', 'Snapshots'],
-  ['placement', 'Placement'], ['logs', 'Logs'], ['events', 'Events'], ['spec', 'Spec'],
+  ['backups', 'Backups'], ['placement', 'Placement'], ['logs', 'Logs'], ['events', 'Events'], ['spec', 'Spec'],
 ]
 /** Tabs that fill the window's height. */
 const FULL_HEIGHT_TABS = ['serial', 'screen', 'logs', 'spec']
@@ -86,6 +87,8 @@ function Tab({ tab, vm }: { tab: string; vm: Vm }) {
       return <VmHardware key={vm.meta.uid} vm={vm} />
     case 'snapshots':
       return <VmSnapshots key={vm.meta.uid} vm={vm} />
+    case 'backups':
+      return <VmBackups vm={vm} />
     case 'placement':
       return <VmPlacement vm={vm} />
     case 'spec':

@@ -1,0 +1,148 @@
+// One DR plan: its RPO and RTO, its recovery points, and its tests and failovers.
+import { useParams } from '@tanstack/react-router'
+import type { ReactNode } from 'react'
+import { Problem } from '../../api/client'
+import { useObject } from '../../api/queries'
+import type { DrPlan } from '../../api/types'
+import { Dash } from '../../components/cells'
+import { CommandLine } from '../../components/Copy'
+import { TextField } from '../../components/Field'
+import { FormDialog } from '../../components/FormDialog'
+import { count, dateTime, span } from '../../components/format'
+import { DetailList, Loaded, Page, Panel } from '../../components/Page'
+import { StateMark } from '../../components/StateMark'
+import { PlanDialog, Rpo } from './DrPlansPage'
+import { commandLine, interval } from './forms'
+import { Ago, DialogButton, PageLink, Reason, Rows, useForm } from './parts'
+import { projectOf, startVerb } from './requests'
+
+type Run = NonNullable<DrPlan['status']['run']>
+
+export function DrPlanPage() {
+  const { project = 'default', name = '' } = useParams({ strict: false })
+  const query = useObject('dr-plan', project, name)
+  return (
+    <Page title={name} extra={query.data && <StateMark state={query.data.status.state} />} actions={query.data && <Actions plan={query.data} />}>
+      <Loaded query={query}>
+        {(plan) => (
+          <>
+            <Reason text={plan.status.reason} failed={plan.status.state === 'failed'} />
+            <div className="grid items-start gap-4 lg:grid-cols-2">
+              <Objectives plan={plan} />
+              <RecoveryPoints plan={plan} />
+              {plan.status.run && <RunPanel title={`Running ${plan.status.run.mode}`} project={project} run={plan.status.run} />}
+              {plan.status.last_failover && <RunPanel title="Last failover" project={project} run={plan.status.last_failover} />}
+              {plan.status.last_test && <RunPanel title="Last test" project={project} run={plan.status.last_test} />}
+            </div>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  )
+}
+
+function Actions({ plan }: { plan: DrPlan }) {
+  const running = Boolean(plan.status.run)
+  return (
+    <>
+      <DialogButton label="Test" className="btn btn-primary" disabled={running}>{(close) => <RunDialog plan={plan} verb="test" onClose={close} />}</DialogButton>
+      <DialogButton label="Edit" disabled={running}>{(close) => <PlanDialog project={projectOf(plan)} plan={plan} onClose={close} />}</DialogButton>
+      <DialogButton label="Fail over" className="btn btn-danger" disabled={running}>{(close) => <RunDialog plan={plan} verb="failover" onClose={close} />}</DialogButton>
+    </>
+  )
+}
+
+function RunDialog({ plan, verb, onClose }: { plan: DrPlan; verb: 'test' | 'failover'; onClose: () => void }) {
+  const { values, bind } = useForm({ before: '', confirmation: '' })
+  const { name } = plan.meta
+  const isFailover = verb === 'failover'
+  const time = Date.parse(values.before)
+  const before = Number.isNaN(time) ? '' : new Date(time).toISOString()
+  const vms = count(plan.spec.vms.length, 'VM')
+  const submit = () => {
+    if (values.before && !before) throw new Problem({ status: 0, code: 'invalid', message: 'enter a date and a time', field: 'before' })
+    return startVerb('dr-plan', plan, verb, { before: before || undefined })
+  }
+  return (
+    <FormDialog
+      title={isFailover ? `Fail over ${name}?` : `Test ${name}`} submit={isFailover ? 'Fail over' : 'Start the test'} danger={isFailover}
+      disabled={isFailover && values.confirmation.trim() !== name} onSubmit={submit} onClose={onClose}
+    >
+      {(problem) => (
+        <>
+          <p>
+            {isFailover
+              ? `This restores ${vms} and starts them on their networks. The original VMs must be off, or both will run.`
+              : `This boots copies of ${vms} without NICs, measures the RTO, and deletes the copies.`}
+          </p>
+          <TextField label="Use backups from before" type="datetime-local" hint="The newest backups if empty" {...bind('before', problem, 'before')} />
+          {isFailover && <TextField label={`Type “${name}” to confirm`} {...bind('confirmation')} />}
+          <CommandLine text={commandLine(['dr', verb, name], [['before', before]])} />
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+function Figure({ title, note, children }: { title: string; note: ReactNode; children: ReactNode }) {
+  return (
+    <div role="group" aria-label={title}>
+      <div className="text-dim">{title}</div>
+      <div className="text-2xl font-semibold">{children}</div>
+      <div className="text-xs text-dim">{note}</div>
+    </div>
+  )
+}
+
+function Objectives({ plan }: { plan: DrPlan }) {
+  const { spec, status: { rto, readiness } } = plan
+  return (
+    <Panel className="space-y-4">
+      <div className="grid grid-cols-2 gap-4">
+        <Figure title="Current RPO" note={spec.rpo_target ? `target ${interval(spec.rpo_target)}` : 'data lost in a failover now'}><Rpo plan={plan} /></Figure>
+        <Figure title="Measured RTO" note={rto ? <>in a {rto.mode}, <Ago time={rto.measured} /></> : 'run a test to measure it'}>{rto ? span(rto.duration_ms) : <Dash />}</Figure>
+      </div>
+      <DetailList details={[
+        ['Repository', <>{spec.repository}{readiness?.scanned && <>, scanned <Ago time={readiness.scanned} /></>}</>],
+        ['Networks', spec.networks.map(({ from, to }) => `${from} → ${to}`).join(', ') || 'keep their names'],
+        ['Pool', spec.pool ?? 'the original pools'],
+        ['Restore', spec.instant ? 'instant' : 'complete disks before each start'],
+      ]} />
+    </Panel>
+  )
+}
+
+function RecoveryPoints({ plan }: { plan: DrPlan }) {
+  const points = new Map((plan.status.readiness?.vms ?? []).map((point) => [point.vm, point]))
+  return (
+    <Panel title="Recovery points">
+      <Rows
+        label="Recovery points" titles={['Order', 'VM', 'Newest backup']}
+        rows={plan.spec.vms.toSorted((a, b) => a.order - b.order).map(({ name, order }) => {
+          const point = points.get(name)
+          const backup = point?.backup ? <PageLink to={`/p/${projectOf(plan)}/backups/${point.backup}`}><Ago time={point.taken} /></PageLink> : <StateMark state="warning" word="none" />
+          return [name, [order, name, backup]]
+        })}
+      />
+    </Panel>
+  )
+}
+
+function RunPanel({ title, project, run }: { title: string; project: string; run: Run }) {
+  const longest = Math.max(1, ...run.vms.map((vm) => vm.up_after_ms ?? 0))
+  const progress = ({ up_after_ms: time, error }: Run['vms'][number]): ReactNode => {
+    if (typeof time !== 'number') return error ? <span className="text-bad">{error}</span> : <Dash />
+    return <span className="flex items-center gap-2 whitespace-nowrap"><span className="h-2 rounded-full bg-accent" style={{ width: `${(time / longest) * 10}rem` }} />{span(time)}</span>
+  }
+  return (
+    <Panel title={title} className="lg:col-span-2" actions={<PageLink to={`/p/${project}/tasks/${run.task}`}>{dateTime(run.started)}</PageLink>}>
+      <Rows
+        label={title} titles={['Order', 'VM', 'State', 'Backup', 'Up after']}
+        rows={run.vms.map((vm) => [vm.name, [
+          vm.order, run.mode === 'failover' && vm.restored_as ? <PageLink to={`/p/${project}/vms/${vm.restored_as}`}>{vm.name}</PageLink> : vm.name,
+          <StateMark state={vm.state} />, vm.backup && vm.taken ? <PageLink to={`/p/${project}/backups/${vm.backup}`}>{dateTime(vm.taken)}</PageLink> : <Dash />, progress(vm),
+        ]])}
+      />
+    </Panel>
+  )
+}

@@ -1,0 +1,76 @@
+// The project's backup keys: export and import.
+import { useList } from '../../api/queries'
+import { refOf } from '../../api/refs'
+import type { BackupKey } from '../../api/types'
+import { useProject } from '../../app/project'
+import { ageColumn, nameColumn } from '../../components/cells'
+import { CommandLine } from '../../components/Copy'
+import { SelectField, TextField } from '../../components/Field'
+import { FormDialog } from '../../components/FormDialog'
+import { notifyError } from '../../components/notices'
+import { Empty } from '../../components/Page'
+import { RowDelete } from '../../components/RowDelete'
+import { StateMark } from '../../components/StateMark'
+import type { Column } from '../../components/table/columns'
+import { ListPage } from '../../components/table/ListPage'
+import { commandLine } from './forms'
+import { Ago, announce, choices, DialogButton, useForm, useNames } from './parts'
+import { createObject, downloadKey, startJob } from './requests'
+
+const COLUMNS: Column<BackupKey>[] = [
+  nameColumn(),
+  { id: 'fingerprint', title: 'Fingerprint', width: '18rem', choice: 'shown', cell: ({ spec }) => <code className="font-mono text-[13px]">{spec.fingerprint}</code> },
+  {
+    id: 'exported', title: 'Exported', width: '20rem',
+    cell: ({ status }) => (status.exported ? <Ago time={status.exported} /> : <StateMark state="warning" word="never: backups are lost with the cluster" />),
+  },
+  ageColumn(),
+  {
+    id: 'actions', title: '', width: '8rem', narrow: true, right: true,
+    cell: (key) => (
+      <span className="flex justify-end">
+        <button type="button" className="btn btn-quiet h-7" onClick={() => void downloadKey(key).catch((error: unknown) => notifyError(`Cannot export ${key.meta.name}`, error))}>
+          Export
+        </button>
+        <RowDelete target={refOf('backup-key', key)} />
+      </span>
+    ),
+  },
+]
+
+function ImportKey({ project, onClose }: { project: string; onClose: () => void }) {
+  const repositories = useNames('repository')
+  const { values: { name, key, repository }, bind } = useForm({ name: 'default', key: '', repository: '' })
+  const submit = async () => {
+    await createObject('backup-key', project, name, { key: key.trim() })
+    if (repository) announce(`the scan of ${repository}`, startJob(project, 'scan', { repository }))
+  }
+  return (
+    <FormDialog title="Import a backup key" submit="Import" onSubmit={submit} onClose={onClose} disabled={!name || !key.trim()}>
+      {(problem) => (
+        <>
+          <TextField label="Key" type="password" autoComplete="new-password" data-autofocus="" hint="The content of an exported key file" {...bind('key', problem, 'spec.key')} />
+          <TextField label="Name" {...bind('name', problem, 'meta.name')} />
+          <SelectField label="Scan for its backups in" options={choices(repositories, 'No repository')} {...bind('repository')} />
+          <CommandLine text={commandLine(['backup', 'key', 'import', 'backup.key'], [['name', name], ['repository', repository]])} />
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+export function KeysPage() {
+  const project = useProject()
+  return (
+    <ListPage
+      title="Backup keys" id="backup-keys" query={useList('backup-key', project)} columns={COLUMNS} signature={({ status }) => status.exported ?? ''}
+      actions={<DialogButton label="Import a key" className="btn btn-primary">{(close) => <ImportKey project={project} onClose={close} />}</DialogButton>}
+      empty={
+        <Empty
+          text="No backup keys. The first backup generates one. To restore the backups of another cluster, import its key."
+          command={<CommandLine text="novacron backup key import backup.key --repository vault" />}
+        />
+      }
+    />
+  )
+}

@@ -1,0 +1,110 @@
+// One backup policy: its timeline, settings, VMs and runs.
+import { useParams } from '@tanstack/react-router'
+import { useList, useObject } from '../../api/queries'
+import type { BackupPolicy } from '../../api/types'
+import { Dash } from '../../components/cells'
+import { bytes, dateTime, span, words } from '../../components/format'
+import { notifyError } from '../../components/notices'
+import { DetailList, Loaded, Meter, Page, Panel } from '../../components/Page'
+import { sentence } from '../../components/Problem'
+import { StateMark } from '../../components/StateMark'
+import { POLICY_LABEL } from './BackupsPage'
+import { interval, pairsText, retentionText, scheduleText } from './forms'
+import { Ago, announce, DialogButton, PageLink, Reason, Rows } from './parts'
+import { PolicyDialog } from './PolicyDialog'
+import { patchSpec, projectOf, startVerb } from './requests'
+import { Timeline } from './Timeline'
+
+export function PolicyPage() {
+  const { project = 'default', name = '' } = useParams({ strict: false })
+  const query = useObject('backup-policy', project, name)
+  const backups = (useList('backup', project).data?.items ?? []).filter(({ meta }) => meta.labels?.[POLICY_LABEL] === name)
+  return (
+    <Page title={name} extra={query.data && <StateMark state={query.data.status.state} />} actions={query.data && <Actions policy={query.data} />}>
+      <Loaded query={query}>
+        {(policy) => (
+          <>
+            <Reason text={policy.status.reason} failed={policy.status.state === 'failed'} />
+            <div className="grid items-start gap-4 lg:grid-cols-2">
+              <Panel title="Timeline" className="lg:col-span-2"><Timeline backups={backups} /></Panel>
+              <Settings policy={policy} />
+              <Run policy={policy} />
+              <Vms policy={policy} />
+            </div>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  )
+}
+
+function Actions({ policy }: { policy: BackupPolicy }) {
+  const { name } = policy.meta
+  const { paused } = policy.spec
+  const toggle = () => void patchSpec('backup-policy', policy, { paused: !paused }).catch((error: unknown) => notifyError(`Cannot change ${name}`, error))
+  return (
+    <>
+      <button type="button" className="btn btn-primary" disabled={Boolean(policy.status.run)} onClick={() => announce(`a run of ${name}`, startVerb('backup-policy', policy, 'run'))}>
+        Run now
+      </button>
+      <button type="button" className="btn" onClick={toggle}>{paused ? 'Resume' : 'Pause'}</button>
+      <DialogButton label="Edit">{(close) => <PolicyDialog project={projectOf(policy)} policy={policy} onClose={close} />}</DialogButton>
+    </>
+  )
+}
+
+function Settings({ policy }: { policy: BackupPolicy }) {
+  const { spec, status } = policy
+  const { usage, scrubbed } = status.maintenance
+  return (
+    <Panel title="Settings" className="space-y-3">
+      <DetailList details={[
+        ['Selects', pairsText(Object.entries(spec.selector)) || 'all VMs'],
+        ['Schedule', scheduleText(policy)],
+        ['Next run', status.coverage?.next ? dateTime(status.coverage.next) : <Dash />],
+        ['Keeps', retentionText(policy)],
+        ['Repository', spec.replicate_to ? `${spec.repository}, replicated to ${spec.replicate_to}` : spec.repository],
+        ['Bandwidth', spec.bandwidth ? `${bytes(spec.bandwidth)}/s` : 'unlimited'],
+        ['Scrub', spec.scrub ? <>every {interval(spec.scrub_interval) || 'run'}{scrubbed && <>, last <Ago time={scrubbed} /></>}</> : 'off'],
+        ['Boot test', spec.boot_test ? `every ${interval(spec.boot_test_interval) || 'backup'}` : 'off'],
+        ['Space used', bytes(usage)],
+      ]} />
+      {spec.quota ? <Meter label="Quota" used={usage} total={spec.quota} text={`${bytes(usage)} of ${bytes(spec.quota)}`} /> : null}
+    </Panel>
+  )
+}
+
+function Run({ policy: { status } }: { policy: BackupPolicy }) {
+  const run = status.run ?? status.last_run
+  if (!run) return <Panel title="Last run"><p className="text-dim">The policy has not run yet.</p></Panel>
+  const succeeded = run.vms.filter((vm) => vm.state === 'succeeded').length
+  const retries = run.vms.flatMap((vm) => (vm.retry_at ? [`VM "${vm.name}" is retried at ${dateTime(vm.retry_at)}: ${vm.error ?? ''}`] : []))
+  return (
+    <Panel title={status.run ? 'Current run' : 'Last run'} className="space-y-3">
+      <DetailList details={[
+        ['Result', run.finished ? <StateMark state={run.errors.length > 0 ? 'failed' : 'succeeded'} /> : <StateMark state="in_progress" word={words(run.step)} />],
+        ['Started', dateTime(run.started)],
+        ['Duration', run.finished ? span(Date.parse(run.finished) - Date.parse(run.started)) : <Dash />],
+        ['Backed up', `${succeeded} of ${run.vms.length} VMs`],
+      ]} />
+      {[...run.errors, ...retries].map((text, index) => <p key={index} className="wrap-anywhere text-bad">{sentence(text)}</p>)}
+    </Panel>
+  )
+}
+
+function Vms({ policy }: { policy: BackupPolicy }) {
+  const vms = policy.status.coverage?.vms ?? []
+  if (vms.length === 0) return null
+  return (
+    <Panel title="VMs" className="lg:col-span-2">
+      <Rows
+        label="VMs" titles={['VM', 'State', 'Last backup', 'Last replica', 'Last boot test']}
+        rows={vms.map((vm) => [vm.name, [
+          <PageLink to={`/p/${projectOf(policy)}/vms/${vm.name}/backups`}>{vm.name}</PageLink>,
+          vm.overdue ? <StateMark state="overdue" /> : vm.last_backup ? <StateMark state="succeeded" word="backed up" /> : <StateMark state="pending" />,
+          <Ago time={vm.last_backup} />, <Ago time={vm.last_replica} />, <Ago time={vm.last_boot_test} />,
+        ]])}
+      />
+    </Panel>
+  )
+}

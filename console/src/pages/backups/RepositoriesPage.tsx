@@ -1,0 +1,85 @@
+// The list of backup repositories, with the maintenance of the project's data in each.
+import { Ellipsis } from 'lucide-react'
+import { useState } from 'react'
+import { useList, useSystemRole } from '../../api/queries'
+import { refOf } from '../../api/refs'
+import type { Repository } from '../../api/types'
+import { useProject } from '../../app/project'
+import { Dash, nameColumn } from '../../components/cells'
+import { CommandLine } from '../../components/Copy'
+import { bytes } from '../../components/format'
+import { Menu, type MenuItem } from '../../components/Menu'
+import { Empty } from '../../components/Page'
+import { RowDelete } from '../../components/RowDelete'
+import { StateMark } from '../../components/StateMark'
+import type { Column } from '../../components/table/columns'
+import { ListPage } from '../../components/table/ListPage'
+import { announce, DialogButton } from './parts'
+import { RepositoryDialog, SyncDialog } from './RepositoryDialogs'
+import { startJob } from './requests'
+
+const COLUMNS: Column<Repository>[] = [
+  { id: 'state', title: 'State', width: '6rem', narrow: true, sort: ({ status }) => status.state, cell: ({ status }) => <StateMark state={status.state} title={status.reason} /> },
+  nameColumn(),
+  {
+    id: 'location', title: 'Location', width: '22rem', choice: 'shown',
+    cell: ({ spec, status }) => (status.reason ? <span className="text-bad" title={status.reason}>{status.reason}</span> : (spec.path ?? spec.s3?.url ?? <Dash />)),
+  },
+  { id: 'backups', title: 'Backups', width: '6rem', right: true, cell: (repository) => <BackupCount name={repository.meta.name} /> },
+  { id: 'job', title: 'Last job', width: '15rem', choice: 'shown', cell: (repository) => <LastJob name={repository.meta.name} /> },
+  { id: 'actions', title: '', width: '5rem', narrow: true, right: true, cell: (repository) => <Actions repository={repository} /> },
+]
+
+function BackupCount({ name }: { name: string }) {
+  return <>{(useList('backup', useProject()).data?.items ?? []).filter(({ spec }) => spec.repository === name).length}</>
+}
+
+function LastJob({ name }: { name: string }) {
+  const jobs = (useList('backup-job', useProject()).data?.items ?? []).filter(({ spec }) => spec.repository === name)
+  const [job] = jobs.sort((a, b) => Date.parse(b.meta.created) - Date.parse(a.meta.created))
+  if (!job) return <Dash />
+  const { state, result } = job.status
+  const summaries = result && {
+    verify: `read ${bytes(result.verified)}`, prune: `${bytes(result.usage)} in use`, scan: `found ${result.backups}`, sync: `copied ${result.copied}`,
+  }
+  const summary = state === 'succeeded' ? summaries?.[job.spec.operation] : state
+  return <StateMark state={state === 'running' ? 'in_progress' : state} word={`${job.spec.operation}: ${summary ?? ''}`} title={result?.error?.message} />
+}
+
+function Actions({ repository }: { repository: Repository }) {
+  const [project, system] = [useProject(), useSystemRole()]
+  const [dialog, setDialog] = useState<'sync' | 'credentials'>()
+  const { name } = repository.meta
+  const job = (label: string, operation: string, noun: string): MenuItem => ({
+    label, onSelect: () => announce(`the ${noun} of ${name}`, startJob(project, operation, { repository: name })),
+  })
+  const items: MenuItem[] = [
+    job('Verify all data', 'verify', 'verification'), job('Prune unused data', 'prune', 'prune'), job('Scan for backups', 'scan', 'scan'),
+    { label: 'Copy backups to …', onSelect: () => setDialog('sync') },
+    ...(system && repository.spec.s3 ? [{ label: 'Change credentials …', onSelect: () => setDialog('credentials') }] : []),
+  ]
+  return (
+    <span className="flex justify-end">
+      <Menu label={`More for ${name}`} className="btn btn-quiet btn-icon h-7 w-7" button={<Ellipsis size={14} aria-hidden="true" />} items={items} />
+      {system && <RowDelete target={refOf('repository', repository)} />}
+      {dialog === 'sync' && <SyncDialog project={project} from={name} onClose={() => setDialog(undefined)} />}
+      {dialog === 'credentials' && <RepositoryDialog repository={repository} onClose={() => setDialog(undefined)} />}
+    </span>
+  )
+}
+
+export function RepositoriesPage() {
+  const system = useSystemRole()
+  return (
+    <ListPage
+      title="Repositories" id="repositories" query={useList('repository', '')} columns={COLUMNS} signature={({ status }) => status.state}
+      actions={system && <DialogButton label="Create a repository" className="btn btn-primary">{(close) => <RepositoryDialog onClose={close} />}</DialogButton>}
+      empty={
+        <Empty
+          text="No backup repositories. An administrator creates one in a directory or an S3 bucket, and all projects share it."
+          command={<CommandLine text="novacron repository create vault --path /srv/backups" />}
+        />
+      }
+    />
+  )
+}

@@ -1,0 +1,76 @@
+// The form that restores a backup: as a new VM or volume, in place, or as a read-only disk of a VM.
+import type { Backup } from '../../api/types'
+import { CommandLine } from '../../components/Copy'
+import { SelectField, TextField } from '../../components/Field'
+import { FormDialog } from '../../components/FormDialog'
+import { dateTime } from '../../components/format'
+import { commandLine, readPairs, repeated } from './forms'
+import { Check, choices, useForm, useNames } from './parts'
+import { projectOf, startVerb } from './requests'
+import { takenAt } from './Timeline'
+
+const MODES = [
+  { value: 'vm', label: 'As a new VM' },
+  { value: 'volume', label: 'One disk as a new volume' },
+  { value: 'attach', label: 'Single files: attach a disk read-only to a VM' },
+  { value: 'in-place', label: 'In place: overwrite the disks of a stopped VM' },
+]
+
+export function RestoreBackup({ backup, onClose }: { backup: Backup; onClose: () => void }) {
+  const [vms, pools] = [useNames('vm', projectOf(backup)), useNames('pool')]
+  const disks = (backup.status.data?.disks ?? []).map((disk) => disk.name)
+  const original = backup.spec.vm
+  const { values, set, bind } = useForm({
+    mode: 'vm', name: '', target: '', disk: '', pool: '', networks: '', start: true, instant: false, disconnected: false, confirmation: '',
+  })
+  const { mode, pool } = values
+  const [isVm, inPlace, attaches] = [mode === 'vm', mode === 'in-place', mode === 'attach']
+  const disk = isVm ? '' : values.disk || (inPlace ? '' : (disks[0] ?? ''))
+  const suggested = isVm ? (vms.includes(original) ? `${original}-restored` : original) : `${original}-${disk}-restored`
+  const target = values.target || (vms.includes(original) ? original : '')
+  const name = inPlace || attaches ? target : values.name || suggested
+  const submit = () => {
+    if (attaches) return startVerb('backup', backup, 'attach', { vm: name, disk })
+    if (inPlace) return startVerb('backup', backup, 'restore', { name, disk: disk || undefined, in_place: true })
+    if (!isVm) return startVerb('backup', backup, 'restore', { name, disk, pool: pool || undefined })
+    const networks = readPairs('networks', values.networks).map(([from, to]) => ({ from, to }))
+    const { start, instant, disconnected } = values
+    return startVerb('backup', backup, 'restore', { name, pool: pool || undefined, run: start || instant ? 'running' : 'stopped', instant, disconnected, networks })
+  }
+  const command = attaches
+    ? commandLine(['backup', 'attach', backup.meta.name], [['to', name], ['disk', disk]])
+    : commandLine(['backup', 'restore', backup.meta.name], [
+      ['as', name], ['disk', disk], ['in-place', inPlace], ['pool', !inPlace && pool], ['start', isVm && values.start], ['instant', isVm && values.instant],
+      ['disconnected', isVm && values.disconnected], ...repeated('network', isVm ? values.networks : ''),
+    ])
+  return (
+    <FormDialog
+      title={`Restore ${original} from ${dateTime(takenAt(backup))}`} submit={attaches ? 'Attach' : 'Restore'} danger={inPlace}
+      disabled={!name || (inPlace && values.confirmation.trim() !== name)} onSubmit={submit} onClose={onClose}
+    >
+      {(problem) => (
+        <>
+          <SelectField label="Restore" data-autofocus="" options={MODES} {...bind('mode')} />
+          {inPlace || attaches
+            ? <SelectField label="VM" options={choices(vms, 'Choose a VM')} {...bind('target', problem, 'name', 'vm')} value={target} />
+            : <TextField label="Name" placeholder={suggested} {...bind('name', problem, 'name')} />}
+          {!isVm && <SelectField label="Disk" options={choices(disks, inPlace ? 'All disks' : undefined)} {...bind('disk', problem, 'disk')} value={disk} />}
+          {!inPlace && !attaches && <SelectField label="Pool" options={choices(pools, 'The original pool')} {...bind('pool', problem, 'pool')} />}
+          {isVm && (
+            <>
+              <TextField label="Network mapping" placeholder="lan=lab" hint="Other NICs keep their networks" {...bind('networks', problem, 'networks')} />
+              <Check label="Without NICs" checked={values.disconnected} onChange={(disconnected) => set({ disconnected })} />
+              <Check label="Start the VM" checked={values.start || values.instant} onChange={(start) => set({ start, instant: start && values.instant })} />
+              <Check label="Instant: boot from the repository while the disks fill in" checked={values.instant} onChange={(instant) => set({ instant })} />
+            </>
+          )}
+          {attaches && <p className="text-dim">Mount the new disk in the guest to copy files. Afterwards, detach and delete its volume.</p>}
+          {inPlace && name && (
+            <TextField label={`Type “${name}” to confirm`} hint="The VM loses all data written since the backup" {...bind('confirmation')} />
+          )}
+          <CommandLine text={command} />
+        </>
+      )}
+    </FormDialog>
+  )
+}

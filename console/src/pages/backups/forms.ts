@@ -1,0 +1,147 @@
+// Converts between the forms of policies and DR plans, their specs, and the equivalent CLI lines.
+import { Problem } from '../../api/client'
+import type { BackupPolicy, DrPlan } from '../../api/types'
+import { bytesFlag } from '../../components/format'
+import { quantityField } from '../../components/quantityField'
+
+export const DAYS = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun'] as const
+export const RULES = ['last', 'hourly', 'daily', 'weekly', 'monthly', 'yearly'] as const
+
+export interface PolicyForm extends Record<(typeof RULES)[number], string> {
+  name: string
+  labels: string
+  repository: string
+  replica: string
+  at: string
+  every: string
+  days: string[]
+  timeZone: string
+  bandwidth: string
+  quota: string
+  scrub: boolean
+  bootTest: boolean
+  bootTimeout: string
+}
+
+export interface PlanForm {
+  name: string
+  repository: string
+  /** One line for each step of the start order. */
+  vms: string
+  networks: string
+  pool: string
+  rpoTarget: string
+  bootTimeout: string
+  instant: boolean
+}
+
+/** A duration in the largest unit that divides it: `90m`. */
+export function interval(seconds: number | null | undefined): string {
+  if (!seconds) return ''
+  const units: [number, string][] = [[86_400, 'd'], [3600, 'h'], [60, 'm']]
+  const [factor, unit] = units.find(([size]) => seconds % size === 0) ?? [1, 's']
+  return `${seconds / factor}${unit}`
+}
+
+const items = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
+
+const invalid = (field: string, message: string): Problem => new Problem({ status: 0, code: 'invalid', message, field })
+
+/** Parses `a=b, c=d`. */
+export function readPairs(field: string, text: string): [string, string][] {
+  return items(text.replace(/\s*=\s*/g, '=')).map((item) => {
+    const [key, value, ...rest] = item.split('=')
+    if (!key || value === undefined || rest.length > 0) throw invalid(field, `"${item}" needs one equals sign between two names`)
+    return [key, value]
+  })
+}
+
+export const pairsText = (pairs: [string, string][]): string => pairs.map((pair) => pair.join('=')).join(', ')
+
+const quote = (word: string): string => (/^[\w=:,./+-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)
+
+/** A CLI line. An option is left out if its value is empty or `false`, and is a switch if it is `true`. */
+export function commandLine(words: string[], options: [string, string | boolean][]): string {
+  const flags = options.flatMap(([name, value]) => (value === true ? [`--${name}`] : value ? [`--${name}`, value] : []))
+  return ['novacron', ...words, ...flags].filter(Boolean).map(quote).join(' ')
+}
+
+export const repeated = (name: string, text: string): [string, string][] => items(text.replace(/\s*=\s*/g, '=')).map((item) => [name, item])
+
+export function policyForm(policy?: BackupPolicy): PolicyForm {
+  const spec = policy?.spec
+  const keep = (rule: (typeof RULES)[number], initial = ''): string => (spec ? String(spec.keep[rule] || '') : initial)
+  return {
+    name: policy?.meta.name ?? '', labels: pairsText(Object.entries(spec?.selector ?? {})),
+    repository: spec?.repository ?? '', replica: spec?.replicate_to ?? '',
+    at: spec?.schedule.at ?? '02:00', every: interval(spec?.schedule.every), days: spec?.schedule.days ?? [],
+    timeZone: spec?.schedule.time_zone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
+    last: keep('last'), hourly: keep('hourly'), daily: keep('daily', '7'), weekly: keep('weekly', '4'), monthly: keep('monthly'), yearly: keep('yearly'),
+    bandwidth: spec?.bandwidth ? bytesFlag(spec.bandwidth) : '', quota: spec?.quota ? bytesFlag(spec.quota) : '',
+    scrub: spec?.scrub ?? true, bootTest: spec?.boot_test ?? true, bootTimeout: interval(spec?.boot_timeout),
+  }
+}
+
+/** The spec of a new policy, or with `old` a merge patch that also removes what the form has cleared. */
+export function policySpec(form: PolicyForm, old?: BackupPolicy): object {
+  const absent = old ? null : undefined
+  const count = (rule: (typeof RULES)[number]): [string, number] => {
+    if (!/^\d{0,9}$/.test(form[rule].trim())) throw invalid(`spec.keep.${rule}`, 'enter a whole number')
+    return [rule, Number(form[rule])]
+  }
+  const removed = Object.keys(old?.spec.selector ?? {}).map((key): [string, null] => [key, null])
+  return {
+    selector: Object.fromEntries<string | null>([...removed, ...readPairs('spec.selector', form.labels)]),
+    repository: form.repository, replicate_to: form.replica || absent,
+    schedule: { at: form.at, every: quantityField('spec.schedule.every', form.every, 'duration') ?? absent, days: form.days, time_zone: form.timeZone.trim() },
+    keep: Object.fromEntries(RULES.map(count)),
+    bandwidth: quantityField('spec.bandwidth', form.bandwidth, 'bandwidth') ?? absent, quota: quantityField('spec.quota', form.quota, 'storage') ?? absent,
+    scrub: form.scrub, boot_test: form.bootTest, boot_timeout: quantityField('spec.boot_timeout', form.bootTimeout, 'duration') ?? absent,
+  }
+}
+
+export function policyCommand(form: PolicyForm): string {
+  return commandLine(['backup', 'policy', 'create', form.name || 'NAME'], [
+    ...repeated('label', form.labels), ['repository', form.repository], ['replicate-to', form.replica], ['at', form.at], ['every', form.every],
+    ['days', form.days.join(',')], ['time-zone', form.timeZone !== 'UTC' && form.timeZone], ...RULES.map((rule): [string, string] => [`keep-${rule}`, form[rule]]),
+    ['bandwidth', form.bandwidth], ['quota', form.quota], ['scrub', !form.scrub && 'false'], ['boot-test', !form.bootTest && 'false'], ['boot-timeout', form.bootTimeout],
+  ])
+}
+
+export function scheduleText({ spec: { schedule } }: BackupPolicy): string {
+  const time = schedule.every ? `every ${interval(schedule.every)} from ${schedule.at}` : `at ${schedule.at}`
+  return `${schedule.days.length > 0 ? schedule.days.join(', ') : 'daily'} ${time} ${schedule.time_zone}`.replace('daily every', 'every')
+}
+
+export function retentionText({ spec: { keep } }: BackupPolicy): string {
+  return RULES.filter((rule) => keep[rule] > 0).map((rule) => `${keep[rule]} ${rule}`).join(', ') || 'all backups'
+}
+
+export function planForm(plan?: DrPlan): PlanForm {
+  const spec = plan?.spec
+  const steps = [...Map.groupBy(spec?.vms ?? [], (vm) => vm.order)].sort(([a], [b]) => a - b)
+  return {
+    name: plan?.meta.name ?? '', repository: spec?.repository ?? '', vms: steps.map(([, vms]) => vms.map((vm) => vm.name).join(', ')).join('\n'),
+    networks: pairsText((spec?.networks ?? []).map(({ from, to }) => [from, to])), pool: spec?.pool ?? '',
+    rpoTarget: interval(spec?.rpo_target), bootTimeout: interval(spec?.boot_timeout), instant: spec?.instant ?? false,
+  }
+}
+
+const startSteps = (form: PlanForm): string[][] => form.vms.split('\n').map(items).filter((names) => names.length > 0)
+
+export function planSpec(form: PlanForm, old?: DrPlan): object {
+  const absent = old ? null : undefined
+  return {
+    repository: form.repository, vms: startSteps(form).flatMap((names, step) => names.map((name) => ({ name, order: step + 1 }))),
+    networks: readPairs('spec.networks', form.networks).map(([from, to]) => ({ from, to })), pool: form.pool || absent, instant: form.instant,
+    rpo_target: quantityField('spec.rpo_target', form.rpoTarget, 'duration') ?? absent,
+    boot_timeout: quantityField('spec.boot_timeout', form.bootTimeout, 'duration') ?? absent,
+  }
+}
+
+export function planCommand(form: PlanForm): string {
+  return commandLine(['dr', 'create', form.name || 'NAME'], [
+    ['repository', form.repository], ...startSteps(form).map((names): [string, string] => ['vm', names.join(',')]), ...repeated('network', form.networks),
+    ['pool', form.pool], ['rpo-target', form.rpoTarget], ['boot-timeout', form.bootTimeout], ['instant', form.instant],
+  ])
+}
