@@ -17,7 +17,8 @@ use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::volume::Location;
 use novacron_model::task::Action;
 use novacron_model::{
-    Backup, BootTest, Error, Level, Meta, Name, Object, Result, Seconds, Task, Time, Vm, key,
+    Backup, BootTest, Bytes, Code, Error, Level, Meta, Name, Object, Result, Seconds, Task, Time,
+    Vm, key,
 };
 use novacron_store::{Snapshot, Txn, object};
 use serde::Deserialize;
@@ -36,6 +37,8 @@ use crate::{reference, task};
 const GUEST: &str = "guest";
 const RESULT: &str = "result";
 const TIMEOUT_MAX: Seconds = Seconds(3600);
+/// Limits the background copy per second, which a test does not need.
+const FILL: Bytes = Bytes::mib(1);
 /// How long the restore may take before the test is given up.
 const RESTORE_TIMEOUT: Seconds = Seconds(12 * 3600);
 /// How often a running test checks its deadlines and its node.
@@ -47,7 +50,11 @@ impl Resource for BootTest {
             return Err(Error::invalid("spec.plan", "only a DR plan can set spec.plan"));
         }
         let body = restore_request(RestorePurpose::Test);
-        let (txn, (task, _)) = start(request, draft.meta, draft.spec, body)?;
+        // The guest reads only what it needs to boot. The scrub checks the rest.
+        let instant = BackupRestoreRequest { instant: true, bandwidth: Some(FILL), ..body.clone() };
+        let (txn, (task, _)) = start(request, draft.meta.clone(), draft.spec.clone(), instant)
+            // Not every pool can hold the volumes of an instant restore.
+            .or_else(|_| start(request, draft.meta, draft.spec, body))?;
         Ok(Admitted::task(txn, task))
     }
 
@@ -185,7 +192,8 @@ fn watch(
     if let Some((state, reason)) = judge(controller, test, guest, found.as_ref()) {
         return record(controller, test, state, reason);
     }
-    let running = found.as_ref().filter(|vm| vm.status.state == VmState::Running);
+    let running =
+        found.as_ref().filter(|vm| matches!(vm.status.state, VmState::Running | VmState::Paused));
     let Some(node) = running.and_then(vm::node) else { return Ok(()) };
     let location = Location { node: node.clone() };
     controller.store(LOCATION, Some(&location), vec![row(index::NODE, node)])
@@ -218,7 +226,10 @@ fn judge(
         return inconclusive(error.message);
     }
     match (controller.outcome(guest.task), vm.status.state) {
-        (Some(Err(error)), state) if state != VmState::Running => failed(error.message),
+        (Some(Err(error)), state) if state != VmState::Running => match error.code {
+            Code::Unavailable | Code::StorageFull => inconclusive(error.message),
+            _ => failed(error.message),
+        },
         (Some(_), VmState::Failed) => failed(format!("the guest crashed: {reason}")),
         (Some(_), VmState::Stopped) => failed("the guest stopped before it was up".to_owned()),
         (_, VmState::Pending) if is_past(timeout) => {
@@ -246,8 +257,8 @@ fn record(
     require_unchanged(txn, scope, &backup);
     object::put_section(txn, snapshot, &backup_key, "boot_test", &result, Vec::new())?;
     let Some(reason) = &result.reason else { return Ok(()) };
-    let text = format!("backup \"{}\" failed its boot test: {reason}", backup.name());
-    controller.note(Level::Error, "boot-test.failed", text)
+    let message = format!("backup \"{}\" failed its boot test: {reason}", backup.name());
+    controller.note(Level::Error, "boot-test.failed", message)
 }
 
 fn tested_backup(controller: &Controller<'_>, test: &Object<BootTest>) -> Option<Object<Backup>> {

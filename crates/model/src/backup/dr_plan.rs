@@ -82,6 +82,9 @@ pub struct DrPlanSpec {
     /// The pool of all volumes. Defaults to each disk's original pool, or else `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
+    /// Boot each VM from the repository while its disks are filled in.
+    #[serde(default)]
+    pub instant: bool,
     /// How long each guest may take to boot. Defaults to 5 minutes.
     #[serde(default = "super::boot_test::default_timeout")]
     pub boot_timeout: Seconds,

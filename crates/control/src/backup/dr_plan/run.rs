@@ -104,8 +104,7 @@ fn start_vm(
             body.name = Some(boot_test::test_vm_name(&entry.name, (request.fresh_uid)())?);
             Ok((restore::restore(request, &backup, &body)?.txn, ()))
         })?;
-        let pool = body.pool;
-        body = BackupRestoreRequest { pool, ..boot_test::restore_request(RestorePurpose::Test) };
+        (body.purpose, body.disconnected) = (Some(RestorePurpose::Test), true);
     }
     let name = controller.unique_name(entry.name.as_str())?;
     let draft = DraftMeta { name: name.to_string(), ..DraftMeta::default() };
@@ -138,7 +137,7 @@ fn failover_request(
     networks.retain(|mapping| used.contains(&mapping.from.as_str()));
     let (pool, request) =
         (plan.spec.pool.clone(), boot_test::restore_request(RestorePurpose::Failover));
-    Ok(BackupRestoreRequest { pool, networks, ..request })
+    Ok(BackupRestoreRequest { pool, networks, instant: plan.spec.instant, ..request })
 }
 
 fn summarize_failures(run: &DrRun) -> Option<String> {
