@@ -5,10 +5,13 @@
 
 mod admission;
 mod agent;
+mod backup_fixture;
+mod backup_policies;
 mod balance;
 mod catalogue;
 mod clones;
 mod deletion;
+mod dr_plans;
 mod explain;
 mod failover;
 mod fixture;

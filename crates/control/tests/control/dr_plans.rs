@@ -1,0 +1,136 @@
+//! DR plans: recovery points, start order, network mapping, failures and repeated failovers.
+
+use novacron_control::backup::dr_plan;
+use novacron_control::{DeleteOptions, task};
+use novacron_model::backup::dr_plan::{DrMode, DrPlanState, DrPlanStatus, DrRequest};
+use novacron_model::{Backup, DrPlan, Network, Result, Vm};
+use serde_json::json;
+use uuid::Uuid;
+
+use super::backup_fixture::Site;
+use super::fixture::error_text;
+
+/// `db` and `web` have backups. The plan starts `db` first.
+fn site() -> Site {
+    let mut site = Site::new(&["db", "web"]);
+    for vm in ["web", "db"] {
+        site.world.create::<Backup>(vm, json!({"vm": vm, "repository": "vault"})).unwrap();
+        site.settle();
+        site.world.advance_clock(60);
+    }
+    site.world.create::<Network>("standby", json!({"kind": "user"})).unwrap();
+    let spec = json!({"repository": "vault", "rpo_target": "1h",
+        "vms": [{"name": "web", "order": 2}, {"name": "db", "order": 1}],
+        "networks": [{"from": "user", "to": "standby"}, {"from": "unused", "to": "standby"}]});
+    site.world.create::<DrPlan>("shop", spec).unwrap();
+    site.settle();
+    site.work.clear();
+    site
+}
+
+fn lose_vms(site: &mut Site, names: &[&str]) {
+    for name in names {
+        site.world.delete_with::<Vm>(name, DeleteOptions { force: true, unprotect: true }).unwrap();
+    }
+    site.settle();
+}
+
+fn start(site: &mut Site, mode: DrMode, body: DrRequest) -> Result<Option<Uuid>> {
+    site.world.advance_clock(1);
+    let plan = site.world.get::<DrPlan>("shop");
+    site.world.submit(|request| dr_plan::start(request, &plan, mode, body))
+}
+
+fn run(site: &mut Site, mode: DrMode) -> String {
+    let task = start(site, mode, DrRequest::default()).unwrap();
+    site.settle();
+    site.world.outcome(task)
+}
+
+fn status(site: &Site) -> DrPlanStatus {
+    site.world.get::<DrPlan>("shop").status
+}
+
+#[test]
+fn the_rpo_is_that_of_the_vm_with_the_oldest_backup() {
+    let mut site = site();
+    let point = status(&site).readiness.unwrap().recovery_point.unwrap();
+    assert_eq!(
+        (point.to_string().as_str(), status(&site).state),
+        ("2027-01-15T08:00:00Z", DrPlanState::Ready)
+    );
+    site.run_until::<DrPlan>("shop", "2027-01-15T10:00:00Z");
+    let warning =
+        "DR plan \"shop\" is at risk: the newest backup of VM \"web\" misses the RPO target";
+    assert_eq!(site.events("dr-plan.at-risk"), [warning]);
+    site.world.set::<DrPlan>("shop", &json!({"vms": [{"name": "db"}, {"name": "typo"}]})).unwrap();
+    site.settle();
+    assert_eq!(status(&site).readiness.unwrap().recovery_point, None);
+    assert!(status(&site).reason.unwrap().contains("\"typo\" has no backup"));
+}
+
+#[test]
+fn a_test_boots_isolated_copies_in_order_measures_the_rto_and_deletes_them() {
+    let mut site = site();
+    assert_eq!(run(&mut site, DrMode::Test), "succeeded");
+    assert_eq!(site.work, ["boot db on [], labelled: false", "boot web on [], labelled: false"]);
+    assert_eq!(status(&site).rto.unwrap().duration_ms, 20_000);
+    assert_eq!(site.world.list::<Vm>().len(), 2);
+}
+
+#[test]
+fn a_later_step_waits_for_the_earlier_one_and_a_cancelled_test_leaves_nothing() {
+    let mut site = site();
+    let uid = start(&mut site, DrMode::Test, DrRequest::default()).unwrap();
+    site.finish_jobs();
+    assert_eq!(site.world.list::<Vm>().len(), 3, "only the copy of db has started");
+    assert!(error_text(site.world.delete::<DrPlan>("shop", false)).contains("is running"));
+    let running = site.world.task(uid);
+    site.world.submit(|request| task::cancel(request, &running)).unwrap();
+    site.settle();
+    assert_eq!((site.world.outcome(uid).as_str(), site.world.list::<Vm>().len()), ("cancelled", 2));
+    assert_eq!(status(&site).rto, None);
+}
+
+#[test]
+fn a_test_finds_the_network_that_a_failover_would_lack() {
+    let mut site = site();
+    site.world.delete::<Network>("standby", false).unwrap();
+    site.settle();
+    let outcome = run(&mut site, DrMode::Test);
+    assert!(outcome.contains("2 of 2 VMs") && outcome.contains("\"standby\""), "{outcome}");
+}
+
+#[test]
+fn a_failover_never_replaces_a_vm_and_continues_past_one_that_fails() {
+    let mut site = site();
+    let refused = start(&mut site, DrMode::Failover, DrRequest::default());
+    assert!(error_text(refused).contains("exists already"));
+    lose_vms(&mut site, &["db", "web"]);
+    site.unbootable.insert("db");
+    assert!(run(&mut site, DrMode::Failover).contains("1 of 2 VMs did not come up: VM \"db\""));
+    assert_eq!(site.work[1], "boot web on [\"standby\"], labelled: true");
+    assert_eq!(status(&site).rto, None);
+
+    let web = site.world.get::<Vm>("web").meta.uid;
+    lose_vms(&mut site, &["db"]);
+    site.unbootable.clear();
+    assert_eq!(run(&mut site, DrMode::Failover), "succeeded");
+    assert_eq!(site.world.get::<Vm>("web").meta.uid, web);
+    assert_eq!((status(&site).state, status(&site).rto), (DrPlanState::FailedOver, None));
+}
+
+#[test]
+fn a_run_can_use_the_backups_from_before_an_incident() {
+    let mut site = site();
+    let before = Some(site.world.now);
+    site.world.advance_clock(60);
+    site.world.create::<Backup>("infected", json!({"vm": "db", "repository": "vault"})).unwrap();
+    site.settle();
+    for (before, expected) in [(before, "db"), (None, "infected")] {
+        start(&mut site, DrMode::Test, DrRequest { before }).unwrap();
+        site.settle();
+        let used = status(&site).last_test.unwrap().vms.remove(0).backup.unwrap();
+        assert_eq!(used.as_str(), expected);
+    }
+}
