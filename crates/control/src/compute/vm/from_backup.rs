@@ -5,10 +5,12 @@
 
 use novacron_model::backup::restore::BackupRestoreRequest;
 use novacron_model::backup::{DEFINITION, VmDefinition};
-use novacron_model::compute::vm::{Disk, Ha, VmSpec, VmStatus};
+use novacron_model::compute::vm::{Disk, Ha, VmNodeSelector, VmSpec, VmStatus};
 use novacron_model::request::DraftMeta;
 use novacron_model::task::{Action, LogLine};
-use novacron_model::{Backup, Error, Group, Image, Name, Object, Result, Task, Vm, key, network};
+use novacron_model::{
+    Backup, DeviceClass, Error, Group, Image, Name, Node, Object, Result, Task, Vm, key, network,
+};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -141,6 +143,18 @@ fn drop_missing_references(
             None => log.push(format!("group \"{name}\" does not exist; the VM does not join it")),
         }
     }
+    for request in std::mem::take(&mut spec.devices) {
+        let class = &request.class;
+        if object::get::<DeviceClass>(state, None, class.as_str())?.is_some() {
+            spec.devices.push(request);
+        } else {
+            log.push(format!("device class \"{class}\" does not exist; its devices are left out"));
+        }
+    }
+    if let Some(selector) = spec.on.as_mut().filter(|it| !it.preferred && !has_node(state, it)) {
+        selector.preferred = true;
+        log.push("no node has the VM's zone and node labels; they are now only preferred".into());
+    }
     for cdrom in &mut spec.cdroms {
         let Some(name) = cdrom.image.take() else { continue };
         match object::get::<Image>(state, Some(project.uid), name.as_str())? {
@@ -149,6 +163,13 @@ fn drop_missing_references(
         }
     }
     Ok(log)
+}
+
+fn has_node(state: &Snapshot, selector: &VmNodeSelector) -> bool {
+    object::list::<Node>(state, None).iter().any(|node| {
+        (selector.zone.is_none() || selector.zone == node.spec.zone)
+            && selector.labels.iter().all(|(key, value)| node.meta.labels.get(key) == Some(value))
+    })
 }
 
 /// Drops all forwarded ports if any cannot be used, as when the original VM still has it.
