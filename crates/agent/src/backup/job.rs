@@ -112,7 +112,10 @@ impl JobRun<'_> {
         result.verified.0 += report.checked_bytes;
         let ids = report.affected_backups.iter().filter_map(|id| Uuid::parse_str(id).ok());
         result.damaged_backups.extend(ids);
-        result.damaged_files.extend(report.damaged_objects);
+        // One backup can be intact although another copy of its data is not.
+        if only.is_none() || !report.affected_backups.is_empty() {
+            result.damaged_files.extend(report.damaged_objects);
+        }
         result.damaged_files.truncate(DAMAGED_FILES_MAX);
         Ok(())
     }
