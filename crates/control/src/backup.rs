@@ -172,6 +172,16 @@ pub(crate) fn require_no_running_backup(
     Ok(())
 }
 
+/// Whether a backup or an instant restore keeps the VM on its node for a limited time.
+pub(crate) fn is_in_progress(state: &Snapshot, vm: &Object<Vm>) -> bool {
+    let (name, value) = row(index::BACKING_UP, &vm.meta.uid);
+    let is_restoring = |project: ProjectRef| {
+        restore::check_disks(state, &project, vm, restore::check_not_being_written).is_err()
+    };
+    !state.indexed(&name, &value, "").is_empty()
+        || ProjectRef::of(state, vm).is_ok_and(is_restoring)
+}
+
 fn spec_rows(
     project: Uuid,
     spec: &BackupSpec,

@@ -31,6 +31,10 @@ pub(super) fn plan(
         {
             continue;
         }
+        // It can migrate later, so it must not be stopped.
+        if crate::backup::is_in_progress(state, vm) {
+            continue;
+        }
         let away = original_node(state, vm, &home_node);
         let refused = match requests::migrate_and_record(state, vm, None, away.clone(), now) {
             Ok(txn) => return Ok(Plan::commit(txn)),
