@@ -7,6 +7,7 @@ mod admission;
 mod agent;
 mod backup_fixture;
 mod backup_policies;
+mod backups;
 mod balance;
 mod catalogue;
 mod clones;

@@ -3,7 +3,11 @@
 mod boot_tests;
 mod crashes;
 mod disaster_recovery;
+mod disks;
 mod fixture;
+mod kill_sweep;
+mod lost_cluster;
 mod recovery;
+mod repositories;
 mod served;
 mod shadow_copy;

@@ -8,7 +8,7 @@ use crate::cluster::membership::{server, three_voters, token};
 use crate::support::daemon::{Daemon, list_dir};
 
 /// Creates the stopped VM `web` on a backing image, and returns its disk's content.
-fn create_vm(daemon: &Daemon, directory: &Path, more: &[&str]) -> Vec<u8> {
+pub fn create_vm(daemon: &Daemon, directory: &Path, more: &[&str]) -> Vec<u8> {
     let mut content: Vec<u8> = (0..300_000).flat_map(|n: u32| n.to_le_bytes()).collect();
     content.resize(8 * MIB, 0);
     let image = directory.join("image.raw");

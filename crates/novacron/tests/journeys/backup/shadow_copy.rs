@@ -42,6 +42,8 @@ enum Event {
     Restart,
     StoppedBackup,
     Migrate,
+    /// The disk's file, with the bitmaps stored in it, is sent ahead of the guest.
+    MigrateWithSnapshot,
     KillDaemon,
     KillQemu,
     RollBack,
@@ -106,6 +108,11 @@ fn apply(event: Event, nodes: &mut [Daemon; 3], disk: &mut ShadowDisk) {
         Event::Migrate => {
             client.run(&["migrate", "web", "--to", if host == "a" { "b" } else { "a" }]);
         }
+        Event::MigrateWithSnapshot => {
+            client.run(&["restart", "web"]);
+            client.run(&["snapshot", "create", "web", "moved"]);
+            apply(Event::Migrate, nodes, disk);
+        }
         Event::KillDaemon => {
             let daemon = &mut nodes[usize::from(host.as_bytes()[0] - b'a')];
             daemon.kill();
@@ -128,10 +135,22 @@ fn apply(event: Event, nodes: &mut [Daemon; 3], disk: &mut ShadowDisk) {
 
 #[test]
 fn restores_of_a_qcow2_disk_equal_its_shadow_copy() {
-    use Event::{KillDaemon, KillQemu, Migrate, Resize, Restart, RollBack, StoppedBackup};
+    use Event::{
+        KillDaemon, KillQemu, Migrate, MigrateWithSnapshot, Resize, Restart, RollBack,
+        StoppedBackup,
+    };
     run_rounds(
         "qcow2",
-        vec![Resize, Restart, StoppedBackup, Migrate, KillDaemon, KillQemu, RollBack],
+        vec![
+            Resize,
+            Restart,
+            StoppedBackup,
+            Migrate,
+            MigrateWithSnapshot,
+            KillDaemon,
+            KillQemu,
+            RollBack,
+        ],
     );
 }
 

@@ -11,11 +11,11 @@ use crate::support::daemon::{Daemon, TIMEOUT, eventually};
 /// TPM 2.0 commands on the non-volatile index 0x01500001, authorized by the empty owner password.
 const DEFINE_INDEX: &str =
     "80020000002d0000012a40000001000000094000000900000000000000000e01500001000b0006000600000008";
-const UNDEFINE_INDEX: &str = "80020000001f00000122400000010150000100000009400000090000000000";
-const READ_INDEX: &str = "80010000000e0000016901500001";
+pub const UNDEFINE_INDEX: &str = "80020000001f00000122400000010150000100000009400000090000000000";
+pub const READ_INDEX: &str = "80010000000e0000016901500001";
 
 /// Sends a command to the guest's TPM and returns whether it succeeded.
-fn tpm(daemon: &Daemon, vm: &str, command: &str) -> bool {
+pub fn tpm(daemon: &Daemon, vm: &str, command: &str) -> bool {
     daemon.retry_until_success(TIMEOUT, &["exec", vm, "--", "true"]);
     let script = format!(
         "exec 3<>/dev/tpm0; echo {command} | xxd -r -p >&3; \
@@ -26,7 +26,7 @@ fn tpm(daemon: &Daemon, vm: &str, command: &str) -> bool {
     header.trim().ends_with("00000000")
 }
 
-fn launch(daemon: &Daemon, more: &[&str]) {
+pub fn launch(daemon: &Daemon, more: &[&str]) {
     daemon.import_micro();
     let launch = ["launch", "micro", "web", "--cpus", "1", "--memory", "512MiB", "--tpm"];
     daemon.run(&[&launch[..], more].concat());

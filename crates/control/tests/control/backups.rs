@@ -1,0 +1,114 @@
+//! Restores and attached backups, and the operations that they exclude.
+
+use novacron_control::backup::{restore, secrets};
+use novacron_control::cluster::maintenance;
+use novacron_control::compute::vm;
+use novacron_model::compute::vm::Run;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Backup, Node, Result, Vm, Volume};
+use serde_json::{Value, from_value, json};
+use uuid::Uuid;
+
+use super::backup_fixture::Site;
+use super::fixture::{World, error_text};
+
+fn back_up(world: &mut World, name: &str) -> Result<Option<Uuid>> {
+    world.create::<Backup>(name, json!({"vm": "web", "repository": "vault"}))
+}
+
+/// The VM `web` and its backup `one`.
+fn site() -> Site {
+    let mut site = Site::new(&["web"]);
+    back_up(&mut site.world, "one").unwrap();
+    site.settle();
+    site
+}
+
+fn restore_one(world: &mut World, body: Value) -> Result<Option<Uuid>> {
+    let (backup, body) = (world.get::<Backup>("one"), from_value(body).unwrap());
+    world.submit(|request| restore::restore(request, &backup, &body))
+}
+
+fn attach_one(world: &mut World, body: Value) -> Result<Option<Uuid>> {
+    let (backup, body) = (world.get::<Backup>("one"), from_value(body).unwrap());
+    world.submit(|request| restore::attach(request, &backup, &body))
+}
+
+#[test]
+fn an_instant_restore_holds_its_backup_and_key_until_the_disk_is_complete() {
+    let mut world = site().world;
+    let body = json!({"name": "copy", "instant": true, "run": "running"});
+    let task = restore_one(&mut world, body).unwrap();
+    world.run();
+    assert_eq!(world.outcome(task), "succeeded");
+    let (volume, volume_key) = (world.get::<Volume>("copy-root"), world.key::<Volume>("copy-root"));
+    assert_eq!(volume.status.reason.as_deref(), Some("being restored from backup \"one\""));
+    assert_eq!(secrets::needed_by(&world.snapshot(), &volume_key, "n1").len(), 1);
+    assert!(secrets::needed_by(&world.snapshot(), &volume_key, "n2").is_empty());
+    assert!(error_text(world.delete::<Backup>("one", true)).contains("is used by"));
+    let resized = world.set::<Volume>("copy-root", &json!({"size": 2_u64 << 30}));
+    assert!(error_text(resized).contains("being restored"));
+
+    world.report(&volume_key, "restored", &json!({"request": task, "phase": "done"}));
+    world.run();
+    assert!(secrets::needed_by(&world.snapshot(), &volume_key, "n1").is_empty());
+    world.delete::<Backup>("one", true).unwrap();
+}
+
+#[test]
+fn options_that_contradict_each_other_are_rejected() {
+    let mut world = site().world;
+    for (body, message) in [
+        (json!({"instant": true, "in_place": true}), "applies only"),
+        (json!({"instant": true, "disk": "root"}), "applies only"),
+        (json!({"name": "copy", "bandwidth": 1}), "at least"),
+        (json!({"disk": "swap"}), "has no disk"),
+    ] {
+        assert!(error_text(restore_one(&mut world, body)).contains(message), "{message}");
+    }
+    assert!(error_text(attach_one(&mut world, json!({"disk": "swap"}))).contains("has no disk"));
+    assert!(error_text(attach_one(&mut world, json!({"name": "web-root"}))).contains("web-root"));
+}
+
+#[test]
+fn attached_backups_get_free_names_and_do_not_block_new_backups() {
+    let mut world = site().world;
+    for name in ["web-backup", "web-backup-2"] {
+        let task = attach_one(&mut world, json!({})).unwrap();
+        world.run();
+        assert_eq!(world.outcome(task), "succeeded");
+        let volume = world.get::<Volume>(name);
+        assert!(volume.status.is_read_only() && volume.spec.format == DiskFormat::Qcow2);
+    }
+    let clone = from_value(json!({"name": "clone"})).unwrap();
+    let cloned = world.vm_action("web", |request, web| vm::clone(request, web, &clone));
+    assert!(error_text(cloned).contains("read-only view"));
+    back_up(&mut world, "two").unwrap();
+}
+
+#[test]
+fn a_zone_that_no_node_has_becomes_a_preference() {
+    let mut site = Site::new(&["web"]);
+    site.world.set::<Vm>("web", &json!({"on": {"zone": "lost"}})).unwrap();
+    back_up(&mut site.world, "one").unwrap();
+    site.settle();
+    let task = restore_one(&mut site.world, json!({"name": "copy"})).unwrap();
+    site.settle();
+    assert_eq!(site.world.outcome(task), "succeeded");
+    assert!(site.world.get::<Vm>("copy").spec.on.unwrap().preferred);
+}
+
+#[test]
+fn a_drain_does_not_stop_a_vm_during_its_backup() {
+    let mut site = Site::new(&["web"]);
+    site.world.vm_action("web", vm::start).unwrap();
+    site.settle();
+    back_up(&mut site.world, "one").unwrap();
+    let (node, body) = (site.world.get::<Node>("n1"), from_value(json!({"stop": true})).unwrap());
+    site.world.submit(|request| maintenance::drain(request, &node, &body)).unwrap();
+    site.world.run();
+    assert_eq!(site.world.get::<Vm>("web").spec.run, Run::Running);
+    site.settle();
+    site.world.run();
+    assert_eq!(site.world.get::<Vm>("web").spec.run, Run::Stopped);
+}
