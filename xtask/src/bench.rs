@@ -3,6 +3,7 @@
 //! Machines differ and drift, so each result is reported next to a baseline that was measured
 //! alternately with it (A B A B …), and next to the disk's fdatasync rate.
 
+mod backup;
 mod calibration;
 mod clone;
 mod commits;
@@ -46,6 +47,9 @@ pub struct Args {
     /// How many workers the single voter serves, with twenty VMs each.
     #[arg(long, default_value_t = 1000)]
     workers: usize,
+    /// How often each backup benchmark is repeated.
+    #[arg(long, default_value_t = 3)]
+    backup_rounds: usize,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -63,6 +67,7 @@ pub fn run(args: &Args) -> Result<()> {
     if wanted("snapshot") {
         snapshot::measure(&mut report)?;
     }
+    backup::measure(&mut report, wanted, args.backup_rounds)?;
     if wanted("hotplug") {
         hotplug::measure(&mut report)?;
     }
