@@ -1,0 +1,232 @@
+//! Listeners: admit TCP connections, perform their handshakes and hand them to a protocol.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use rustix::process::Resource;
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
+
+use super::backend::Backend;
+use super::connection::{Connection, Connections, Phase, Registration};
+use super::limits::Violation;
+use super::stream::{Client, ClientStream, Rewind, Transport};
+use super::{Server, http, proxy_protocol, tunnel, udp};
+use crate::config::{self, ListenerProtocol, SocketId};
+
+/// The pause after a failed `accept`, which usually means that descriptors have run out.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+const CLIENT_HELLO_MAX: usize = 64 << 10;
+/// The first bytes of an HTTP/2 connection.
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2";
+
+pub(super) struct Listener {
+    pub id: SocketId,
+    pub config: RefCell<config::Listener>,
+    pub backend: RefCell<Rc<Backend>>,
+    /// The socket and the task that accepts from it, until the listener is closed.
+    accepting: RefCell<Option<(OwnedFd, JoinHandle<io::Result<()>>)>>,
+}
+
+impl Listener {
+    pub fn start(
+        server: &Rc<Server>,
+        id: SocketId,
+        config: config::Listener,
+        backend: Rc<Backend>,
+        socket: OwnedFd,
+    ) -> Rc<Self> {
+        let (config, backend) = (RefCell::new(config), RefCell::new(backend));
+        let listener = Rc::new(Self { id, config, backend, accepting: RefCell::default() });
+        let (server, own, copy) = (server.clone(), listener.clone(), socket.try_clone());
+        let task = tokio::task::spawn_local(async move {
+            if id.udp { udp::run(server, own, copy?).await } else { run(server, own, copy?).await }
+        });
+        listener.accepting.replace(Some((socket, task)));
+        listener
+    }
+
+    pub fn update(&self, config: config::Listener, backend: Rc<Backend>) {
+        self.config.replace(config);
+        self.backend.replace(backend);
+    }
+
+    /// A copy of the socket, unless the listener is closed.
+    pub fn socket(&self) -> Option<OwnedFd> {
+        self.accepting.borrow().as_ref()?.0.try_clone().ok()
+    }
+
+    /// Releases the socket. Accepted connections continue.
+    pub async fn close(&self) {
+        if let Some((_, task)) = self.accepting.take() {
+            task.abort();
+            // It ends as cancelled, and has then dropped its copy of the socket.
+            let _ = task.await;
+        }
+    }
+}
+
+/// The most open connections: the configured limit, but leaving descriptors for the targets.
+pub(super) fn connection_limit(server: &Server, descriptors: usize) -> usize {
+    match server.settings.borrow().protection.connections {
+        0 => descriptors / 5 * 3,
+        limit => (limit as usize).min(descriptors / 5 * 3),
+    }
+}
+
+pub(super) fn descriptor_limit() -> usize {
+    let limit = rustix::process::getrlimit(Resource::Nofile).current;
+    limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
+}
+
+/// IPv4 clients of an IPv6 socket have mapped addresses.
+pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io::Result<()> {
+    let (socket, descriptors) = (TcpListener::from_std(socket.into())?, descriptor_limit());
+    loop {
+        let Ok((stream, peer)) = socket.accept().await else {
+            server.connections.make_space(server.connections.count(), server.now());
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let (peer, now) = (canonical(peer), server.now());
+        let is_proxy =
+            listener.config.borrow().trusted_proxies.iter().any(|it| it.contains(peer.ip()));
+        let permit = (!is_proxy).then(|| server.limiter.admit(peer.ip(), true, now)).transpose();
+        let permit = permit.and_then(|permit| {
+            let fits = server.connections.make_space(connection_limit(&server, descriptors), now);
+            if fits { Ok(permit) } else { Err(Violation::Connections) }
+        });
+        match permit {
+            Ok(permit) => {
+                let origin = (peer, permit, stream.as_raw_fd());
+                Connections::spawn(&server, &listener, origin, |it| serve(it, stream));
+            }
+            Err(violation) => {
+                server.statistics.count_rejection(violation);
+                // A reset leaves no socket in the kernel; a normal close works too.
+                let _ = stream.set_zero_linger();
+            }
+        }
+    }
+}
+
+/// The task of a connection. Its large futures are boxed, so that an idle connection stays small.
+async fn serve(registration: Registration, socket: TcpStream) {
+    let mut parked = Box::pin(start(&registration.0, socket)).await.ok().flatten();
+    while let Some(client) = &parked {
+        if poll_fn(|context| client.inner.socket().poll_read_ready(context)).await.is_err() {
+            return;
+        }
+        let Some(client) = parked.take() else { return };
+        parked = Box::pin(http::serve_http1(client)).await;
+    }
+}
+
+/// Serves a connection until it ends, or returns it as an idle HTTP/1 connection.
+async fn start(connection: &Rc<Connection>, mut socket: TcpStream) -> io::Result<Option<Client>> {
+    let unread = identify_client(connection, &mut socket).await?;
+    let protocol = connection.listener.config.borrow().protocol;
+    let wrap = |transport, unread| {
+        let connection = connection.clone();
+        Rewind { unread, inner: ClientStream { transport, connection, is_http1: false } }
+    };
+    if protocol != ListenerProtocol::Tcp && unread.is_empty() {
+        socket.readable().await?;
+    }
+    connection.begin_headers();
+    let (mut client, server_name) = match protocol {
+        ListenerProtocol::Https | ListenerProtocol::Tls => {
+            let tls = connection.server.settings().tls.clone().ok_or(io::ErrorKind::NotFound)?;
+            let acceptor = if protocol == ListenerProtocol::Https { tls.http } else { tls.tcp };
+            let stream = Box::pin(acceptor.accept(Rewind { unread, inner: socket })).await?;
+            let name = stream.get_ref().1.server_name().map(str::to_owned);
+            connection.enter(Phase::New);
+            (wrap(Transport::Tls(Box::new(stream)), Bytes::new()), name)
+        }
+        ListenerProtocol::TlsPassthrough => {
+            let (name, hello) = Box::pin(read_client_hello(&mut socket, unread)).await?;
+            (wrap(Transport::Plain(socket), hello), name)
+        }
+        _ => (wrap(Transport::Plain(socket), unread), None),
+    };
+    if !matches!(protocol, ListenerProtocol::Http | ListenerProtocol::Https) {
+        Box::pin(tunnel::serve(client, server_name)).await;
+        return Ok(None);
+    }
+    if is_http2(&mut client).await? {
+        Box::pin(http::serve_http2(client)).await;
+        return Ok(None);
+    }
+    Ok(Box::pin(http::serve_http1(client)).await)
+}
+
+/// Reads the PROXY protocol header of a trusted proxy, and admits the client that it names.
+/// Returns the bytes after the header.
+async fn identify_client(connection: &Connection, socket: &mut TcpStream) -> io::Result<Bytes> {
+    if connection.permit.borrow().is_some() {
+        return Ok(Bytes::new());
+    }
+    let (client, unread) = Box::pin(proxy_protocol::read(socket)).await?;
+    let Some(client) = client.map(canonical) else { return Ok(unread) };
+    let server = &connection.server;
+    let permit = server.limiter.admit(client.ip(), true, server.now()).map_err(|violation| {
+        server.statistics.count_rejection(violation);
+        io::ErrorKind::PermissionDenied
+    })?;
+    connection.client.set(client);
+    connection.permit.replace(Some(permit));
+    Ok(unread)
+}
+
+/// Reads just enough to recognize the HTTP/2 preface, and puts it back.
+async fn is_http2(client: &mut Client) -> io::Result<bool> {
+    if let Transport::Tls(stream) = &client.inner.transport {
+        return Ok(stream.get_ref().1.alpn_protocol() == Some(b"h2"));
+    }
+    let mut buffer = BytesMut::with_capacity(1024);
+    buffer.extend_from_slice(&std::mem::take(&mut client.unread));
+    while buffer.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&buffer) {
+        if client.read_buf(&mut buffer).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    client.unread = buffer.freeze();
+    Ok(client.unread.starts_with(HTTP2_PREFACE))
+}
+
+/// Returns the server name in a TLS `ClientHello`, and all bytes that were read.
+async fn read_client_hello(
+    socket: &mut TcpStream,
+    unread: Bytes,
+) -> io::Result<(Option<String>, Bytes)> {
+    let (mut buffer, mut parsed) = (BytesMut::from(unread), 0);
+    let mut acceptor = rustls::server::Acceptor::default();
+    while buffer.len() <= CLIENT_HELLO_MAX {
+        buffer.reserve(2048);
+        if parsed == buffer.len() && socket.read_buf(&mut buffer).await? == 0 {
+            break;
+        }
+        parsed += acceptor.read_tls(&mut &buffer[parsed..])?;
+        match acceptor.accept() {
+            Ok(None) => {}
+            Ok(Some(accepted)) => {
+                let name = accepted.client_hello().server_name().map(str::to_owned);
+                return Ok((name, buffer.freeze()));
+            }
+            // The target may support a handshake that this library does not.
+            Err(_) => return Ok((None, buffer.freeze())),
+        }
+    }
+    Err(io::ErrorKind::InvalidData.into())
+}

@@ -1,0 +1,235 @@
+//! A backend: chooses among its targets, and ejects those that fail.
+
+use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::target::{Lease, Target};
+use super::{Server, health};
+use crate::config::{self, Algorithm, TargetMode};
+use crate::status::Health;
+
+/// Weights are multiplied by this, so that slow start can raise them in small steps.
+const WEIGHT_SCALE: u64 = 100;
+
+pub(super) struct Backend {
+    config: RefCell<Rc<config::Backend>>,
+    targets: RefCell<Rc<[Rc<Target>]>>,
+    /// Counts the choices; the input of `random`, and the tie-breaker of `least_connections`.
+    choices: Cell<u64>,
+}
+
+/// What a choice may depend on.
+pub(super) struct Choice<'a> {
+    pub client: IpAddr,
+    pub url: &'a str,
+    /// The target hash in the client's cookie.
+    pub sticky: Option<u64>,
+    /// Targets that have already failed for this request.
+    pub tried: &'a [u64],
+}
+
+/// Why no target can take a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unavailable {
+    NoHealthyTarget,
+    /// Every healthy target has reached `max_active`.
+    Overloaded,
+}
+
+/// A hash that is the same in every process and release: FNV-1a, then mixed.
+pub(super) fn hash(bytes: &[u8]) -> u64 {
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    mix(bytes.iter().fold(0xcbf2_9ce4_8422_2325, step))
+}
+
+/// The finalizer of `SplitMix64`.
+fn mix(value: u64) -> u64 {
+    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}
+
+fn hash_address(address: IpAddr) -> u64 {
+    match address {
+        IpAddr::V4(address) => hash(&address.octets()),
+        IpAddr::V6(address) => hash(&address.octets()),
+    }
+}
+
+impl Backend {
+    pub fn new(config: &config::Backend) -> Self {
+        let config = RefCell::new(Rc::new(config.clone()));
+        Self { config, targets: RefCell::default(), choices: Cell::new(0) }
+    }
+
+    pub fn config(&self) -> Rc<config::Backend> {
+        self.config.borrow().clone()
+    }
+
+    pub fn targets(&self) -> Rc<[Rc<Target>]> {
+        self.targets.borrow().clone()
+    }
+
+    pub fn update(self: &Rc<Self>, server: &Rc<Server>, config: &config::Backend) {
+        let (before, old) = (self.config.replace(Rc::new(config.clone())), self.targets());
+        let update = |wanted: &config::Target| {
+            let same_id = old.iter().find(|target| target.id == wanted.id);
+            if let Some(target) = same_id.filter(|target| target.endpoint == wanted.endpoint) {
+                target.update(wanted);
+                if (before.protocol, before.proxy_protocol)
+                    != (config.protocol, config.proxy_protocol)
+                {
+                    target.pool.clear();
+                }
+                return target.clone();
+            }
+            let usage = same_id.map(|target| target.usage.clone()).unwrap_or_default();
+            let target = Rc::new(Target::new(wanted, usage));
+            tokio::task::spawn_local(health::run(server.clone(), self.clone(), target.clone()));
+            target
+        };
+        self.replace_targets(config.targets.iter().map(update).collect());
+    }
+
+    /// Removes all targets. Their open requests continue.
+    pub fn clear(&self) {
+        self.replace_targets(Rc::default());
+    }
+
+    fn replace_targets(&self, targets: Rc<[Rc<Target>]>) {
+        for removed in self.targets.replace(targets).iter().filter(|old| !self.contains(old)) {
+            removed.set_mode(TargetMode::Disabled);
+            removed.check_now.notify_one();
+        }
+    }
+
+    pub fn contains(&self, target: &Rc<Target>) -> bool {
+        self.targets.borrow().iter().any(|it| Rc::ptr_eq(it, target))
+    }
+
+    /// Waits for a target after [`Backend::choose`] has found none, if one is expected.
+    pub async fn wait_for_target(
+        &self,
+        server: &Server,
+        choice: &Choice<'_>,
+    ) -> Result<Lease, Unavailable> {
+        let deadline = Instant::now() + Duration::from_secs(self.config().connect_timeout);
+        loop {
+            let result = self.choose(choice, server.now());
+            let may_change = matches!(result, Err(Unavailable::NoHealthyTarget))
+                && self.targets().iter().any(|target| target.is_expected());
+            if !may_change || timeout_at(deadline, server.targets_changed.notified()).await.is_err()
+            {
+                return result;
+            }
+        }
+    }
+
+    /// Prefers active targets to standby ones, and those that have not been tried to the others.
+    pub fn choose(&self, choice: &Choice<'_>, now: u64) -> Result<Lease, Unavailable> {
+        let (config, targets) = (self.config.borrow(), self.targets.borrow());
+        let has_capacity =
+            |it: &Target| config.max_active == 0 || it.usage.active.get() < config.max_active;
+        let rank = |it: &Target| {
+            let is_usable = it.health.get() == Health::Healthy && it.is_enabled();
+            let is_standby = it.mode.get() == TargetMode::Standby;
+            is_usable.then(|| (choice.tried.contains(&it.hash), !it.is_healthy(now), is_standby))
+        };
+        let best = targets.iter().filter_map(|it| rank(it)).min();
+        let best = best.ok_or(Unavailable::NoHealthyTarget)?;
+        let candidates = targets.iter().filter(|it| rank(it) == Some(best) && has_capacity(it));
+        let sticky = choice.sticky.and_then(|hash| candidates.clone().find(|it| it.hash == hash));
+        let chosen = sticky.or_else(|| self.apply_algorithm(&config, candidates, choice, now));
+        chosen.cloned().map(Lease::new).ok_or(Unavailable::Overloaded)
+    }
+
+    fn apply_algorithm<'a>(
+        &self,
+        config: &config::Backend,
+        candidates: impl Iterator<Item = &'a Rc<Target>> + Clone,
+        choice: &Choice<'_>,
+        now: u64,
+    ) -> Option<&'a Rc<Target>> {
+        let number = self.choices.replace(self.choices.get().wrapping_add(1));
+        let ramped = |target: &Target| ramped_weight(target, config.slow_start * 1000, now);
+        // Slow start does not apply to hashes, whose clients would move at every step.
+        let fixed = |target: &Target| u64::from(target.weight.get());
+        match config.algorithm {
+            Algorithm::RoundRobin => round_robin(candidates, ramped),
+            Algorithm::LeastConnections => candidates.min_by_key(|it| {
+                let load = (u64::from(it.usage.active.get()) + 1) << 24;
+                (load / ramped(it), mix(it.hash ^ number))
+            }),
+            Algorithm::Random => by_position(candidates, mix(number ^ (now << 32)), ramped),
+            Algorithm::SourceHash => by_position(candidates, hash_address(choice.client), fixed),
+            Algorithm::UrlHash => by_position(candidates, hash(choice.url.as_bytes()), fixed),
+            Algorithm::ConsistentHash => {
+                let key = hash_address(choice.client);
+                candidates.max_by(|a, b| score(a, key).total_cmp(&score(b, key)))
+            }
+        }
+    }
+
+    /// Records a failed request or connection. An ejected target is still used if no other is
+    /// healthy.
+    pub fn record_failure(&self, target: &Target, now: u64) {
+        let config = self.config.borrow();
+        target.usage.failures.set(target.usage.failures.get() + 1);
+        target.failures.set(target.failures.get().saturating_add(1));
+        if config.eject_after > 0 && target.failures.get() >= config.eject_after {
+            target.ejected_until.set(now + config.eject_for * 1000);
+            target.pool.clear();
+        }
+    }
+}
+
+/// The weight, which starts at a tenth and rises linearly over `ramp` milliseconds.
+fn ramped_weight(target: &Target, ramp: u64, now: u64) -> u64 {
+    let full = u64::from(target.weight.get()) * WEIGHT_SCALE;
+    let age = now.saturating_sub(target.healthy_since.get().max(target.ejected_until.get()));
+    if age >= ramp { full } else { (full * age / ramp).max(full / 10) }
+}
+
+/// Smooth weighted round robin, which interleaves the targets.
+fn round_robin<'a>(
+    candidates: impl Iterator<Item = &'a Rc<Target>>,
+    weight: impl Fn(&Target) -> u64,
+) -> Option<&'a Rc<Target>> {
+    let mut total = 0;
+    let credited = candidates.inspect(|target| {
+        let weight = weight(target).cast_signed();
+        target.credit.set(target.credit.get() + weight);
+        total += weight;
+    });
+    let chosen = credited.min_by_key(|target| -target.credit.get())?;
+    chosen.credit.set(chosen.credit.get() - total);
+    Some(chosen)
+}
+
+/// The target at a position, modulo the total weight.
+fn by_position<'a>(
+    mut candidates: impl Iterator<Item = &'a Rc<Target>> + Clone,
+    position: u64,
+    weight: impl Fn(&Target) -> u64,
+) -> Option<&'a Rc<Target>> {
+    let position = position.checked_rem(candidates.clone().map(|target| weight(target)).sum())?;
+    let mut end = 0;
+    candidates.find(|target| {
+        end += weight(target);
+        position < end
+    })
+}
+
+/// The score of weighted rendezvous hashing; the highest wins.
+fn score(target: &Target, key: u64) -> f64 {
+    let bits = u32::try_from(mix(target.hash ^ key) >> 32).unwrap_or_default();
+    let uniform = (f64::from(bits) + 0.5) / (f64::from(u32::MAX) + 1.0);
+    -f64::from(target.weight.get()) / uniform.ln()
+}
+
+#[cfg(test)]
+mod tests;

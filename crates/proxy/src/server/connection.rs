@@ -1,0 +1,300 @@
+//! Client connections, and the sweep that closes those that are idle or too slow.
+
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::os::fd::RawFd;
+use std::rc::Rc;
+use std::task::Waker;
+
+use tokio::task::AbortHandle;
+
+use super::accept::Listener;
+use super::limits::{Permit, Violation};
+use super::{Server, TICK};
+use crate::config::Protection;
+
+/// Ticks without a request after which an HTTP/1 connection releases its buffers.
+const PARK_AFTER: u32 = 2;
+/// The requests that a client may cancel at once, and per tick.
+const CANCEL_BURST: u16 = 200;
+const CANCELS_PER_TICK: u16 = 25;
+/// The shortest time between two evictions, in milliseconds. Each scans all connections.
+const EVICTION_INTERVAL: u64 = 20;
+
+/// What a connection is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The first bytes.
+    New,
+    /// The rest of a handshake or of a request's headers.
+    Headers,
+    /// Responses, or the next request.
+    Http,
+    /// Traffic in either direction.
+    Tunnel,
+    /// The next datagram.
+    Udp,
+}
+
+pub(super) struct Connection {
+    pub server: Rc<Server>,
+    pub listener: Rc<Listener>,
+    pub client: Cell<SocketAddr>,
+    /// Absent until a trusted proxy has named the client.
+    pub permit: RefCell<Option<Permit>>,
+    /// Used only while `write_blocked` is set, when the socket is open.
+    descriptor: RawFd,
+    phase: Cell<Phase>,
+    /// Ticks since the phase began or the last activity.
+    quiet: Cell<u32>,
+    /// Open requests.
+    pub requests: Cell<u32>,
+    pub transfer: Transfer,
+    cancelled: Cell<u16>,
+    /// Woken when the connection should release its buffers or shut down.
+    pub waker: RefCell<Option<Waker>>,
+    task: RefCell<Option<AbortHandle>>,
+    /// The position in [`Connections::open`].
+    index: Cell<usize>,
+}
+
+/// Measures how fast a client sends bodies and reads responses while the proxy waits for it.
+#[derive(Default)]
+pub(super) struct Transfer {
+    /// Request bodies that wait for the client.
+    pub waiting_bodies: Cell<u16>,
+    /// Response bodies that wait for the client.
+    pub stalled_responses: Cell<u16>,
+    pub write_blocked: Cell<bool>,
+    /// Body bytes since the last tick.
+    pub received: Cell<u32>,
+    /// Bytes written since the last tick.
+    pub sent: Cell<u32>,
+    /// The bytes in the kernel's send queue at the last tick.
+    queued: Cell<u32>,
+    /// How many milliseconds the client is behind the minimum rate.
+    body_lag: Cell<u32>,
+    read_lag: Cell<u32>,
+}
+
+/// Adds a tick in which `bytes` were moved to a lag, and returns the lag in milliseconds.
+fn update_lag(lag: &Cell<u32>, is_waiting: bool, bytes: u32, rate: u32) -> u64 {
+    let waited = u64::from(lag.get()) + if is_waiting { TICK } else { 0 };
+    let millis = waited.saturating_sub(u64::from(bytes) * 1000 / u64::from(rate));
+    lag.set(u32::try_from(millis).unwrap_or(u32::MAX));
+    millis
+}
+
+impl Connection {
+    pub fn phase(&self) -> Phase {
+        self.phase.get()
+    }
+
+    /// Enters a phase, or restarts its timeout.
+    pub fn enter(&self, phase: Phase) {
+        self.phase.set(phase);
+        self.quiet.set(0);
+    }
+
+    /// Records that a request has started to arrive. Its timeout is not restarted by more bytes.
+    pub fn begin_headers(&self) {
+        match self.phase.get() {
+            Phase::New => self.phase.set(Phase::Headers),
+            Phase::Http if self.requests.get() == 0 => self.enter(Phase::Headers),
+            _ => {}
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.requests.get() == 0 && !self.transfer.write_blocked.get()
+    }
+
+    pub fn should_park(&self) -> bool {
+        self.phase.get() == Phase::Http && self.quiet.get() >= PARK_AFTER && self.is_idle()
+    }
+
+    /// Counts a request that the client has cancelled, and closes a connection with too many.
+    pub fn count_cancellation(&self) {
+        self.cancelled.set(self.cancelled.get().saturating_add(1));
+        if self.cancelled.get() > CANCEL_BURST {
+            self.reject(Violation::RapidReset);
+        }
+    }
+
+    /// Counts a violation against the client.
+    pub fn strike(&self, violation: Violation) {
+        self.server.statistics.count_rejection(violation);
+        if let Some(permit) = &*self.permit.borrow() {
+            self.server.limiter.strike(
+                self.client.get().ip(),
+                permit,
+                violation,
+                self.server.now(),
+            );
+        }
+    }
+
+    fn reject(&self, violation: Violation) {
+        if self.close() {
+            self.strike(violation);
+        }
+    }
+
+    /// Returns `false` if it is already closing.
+    fn close(&self) -> bool {
+        self.task.take().inspect(AbortHandle::abort).is_some()
+    }
+
+    fn tick(&self, limits: &Protection) {
+        self.quiet.set(self.quiet.get().saturating_add(1));
+        self.cancelled.set(self.cancelled.get().saturating_sub(CANCELS_PER_TICK));
+        let exceeds = |seconds: u64| u64::from(self.quiet.get()) * TICK > seconds * 1000;
+        let is_expired = match self.phase.get() {
+            // Browsers open connections that they may never use.
+            Phase::New => exceeds(limits.header_timeout),
+            Phase::Headers if exceeds(limits.header_timeout) && self.is_idle() => {
+                return self.reject(Violation::SlowHeaders);
+            }
+            Phase::Headers | Phase::Http => {
+                if let Some(violation) = self.check_transfer_rates(limits) {
+                    return self.reject(violation);
+                }
+                self.is_idle() && exceeds(limits.idle_timeout)
+            }
+            Phase::Tunnel => exceeds(limits.tunnel_timeout),
+            Phase::Udp => exceeds(limits.idle_timeout),
+        };
+        if is_expired || self.permit.borrow().as_ref().is_some_and(Permit::is_banned) {
+            self.close();
+        } else if (self.should_park() || self.server.retired.get())
+            && let Some(waker) = self.waker.take()
+        {
+            waker.wake();
+        }
+    }
+
+    fn check_transfer_rates(&self, limits: &Protection) -> Option<Violation> {
+        let (transfer, rate) = (&self.transfer, limits.min_transfer_rate);
+        let (received, sent) = (transfer.received.take(), transfer.sent.take());
+        if rate == 0 {
+            return None;
+        }
+        let is_waiting = transfer.waiting_bodies.get() > 0;
+        if update_lag(&transfer.body_lag, is_waiting, received, rate) > limits.header_timeout * 1000
+        {
+            return Some(Violation::SlowBody);
+        }
+        // The kernel accepts more data only in large steps, so progress is read from its queue.
+        let is_blocked = transfer.write_blocked.get();
+        let queued = if is_blocked { unacknowledged_bytes(self.descriptor) } else { 0 };
+        let read = sent.saturating_add(transfer.queued.replace(queued)).saturating_sub(queued);
+        let is_stalled = is_blocked || transfer.stalled_responses.get() > 0;
+        let lag = update_lag(&transfer.read_lag, is_stalled, read, rate);
+        (lag > limits.idle_timeout * 1000).then_some(Violation::SlowRead)
+    }
+}
+
+fn unacknowledged_bytes(descriptor: RawFd) -> u32 {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: this request writes one integer. A failure leaves it at zero.
+    unsafe { libc::ioctl(descriptor, libc::TIOCOUTQ, &raw mut bytes) };
+    bytes.cast_unsigned()
+}
+
+/// All open connections and UDP sessions.
+#[derive(Default)]
+pub(super) struct Connections {
+    open: RefCell<Vec<Rc<Connection>>>,
+    next_eviction: Cell<u64>,
+}
+
+/// Keeps a connection listed while its task runs.
+pub(super) struct Registration(pub Rc<Connection>);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        // Requests that end with their connection have not been cancelled one by one.
+        self.0.task.take();
+        let mut open = self.0.server.connections.open.borrow_mut();
+        let index = self.0.index.get();
+        open.swap_remove(index);
+        if let Some(moved) = open.get(index) {
+            moved.index.set(index);
+        }
+    }
+}
+
+impl Connections {
+    pub fn count(&self) -> usize {
+        self.open.borrow().len()
+    }
+
+    /// Lists a connection, and runs `serve` until it ends or the connection is closed.
+    pub fn spawn<F: Future<Output = ()> + 'static>(
+        server: &Rc<Server>,
+        listener: &Rc<Listener>,
+        (client, permit, descriptor): (SocketAddr, Option<Permit>, RawFd),
+        serve: impl FnOnce(Registration) -> F,
+    ) {
+        let connection = Rc::new(Connection {
+            server: server.clone(),
+            listener: listener.clone(),
+            client: Cell::new(client),
+            permit: RefCell::new(permit),
+            descriptor,
+            phase: Cell::new(Phase::New),
+            quiet: Cell::new(0),
+            requests: Cell::new(0),
+            transfer: Transfer::default(),
+            cancelled: Cell::new(0),
+            waker: RefCell::default(),
+            task: RefCell::default(),
+            index: Cell::new(server.connections.count()),
+        });
+        server.connections.open.borrow_mut().push(connection.clone());
+        server.statistics.update(|counters| counters.connections += 1);
+        let task = tokio::task::spawn_local(serve(Registration(connection.clone())));
+        connection.task.replace(Some(task.abort_handle()));
+    }
+
+    pub fn sweep(&self, server: &Server) {
+        let limits = server.settings().protection;
+        self.open.borrow().iter().for_each(|connection| connection.tick(&limits));
+    }
+
+    /// Applies changed deny and allow lists.
+    pub fn close_blocked(&self, server: &Server) {
+        for connection in self.open.borrow().iter() {
+            let client = connection.client.get().ip();
+            if let Some(permit) = &*connection.permit.borrow() {
+                server.limiter.refresh(client, permit);
+                if server.limiter.is_blocked(client) {
+                    connection.close();
+                }
+            }
+        }
+    }
+
+    /// Whether another connection fits under `limit`. At the limit, the twentieth of the
+    /// connections that has waited longest for its clients is closed, so that a flood of slow
+    /// connections from many sources does not lock others out.
+    pub fn make_space(&self, limit: usize, now: u64) -> bool {
+        let open = self.open.borrow();
+        if open.len() < limit {
+            return true;
+        }
+        if now < self.next_eviction.get() {
+            return false;
+        }
+        self.next_eviction.set(now + EVICTION_INTERVAL);
+        let waited = |it: &Connection| match it.phase.get() {
+            Phase::Tunnel => 0,
+            _ if it.is_idle() => u64::from(it.quiet.get()) * TICK,
+            _ => it.transfer.body_lag.get().max(it.transfer.read_lag.get()).into(),
+        };
+        // One tick may have passed at any moment.
+        let mut waiting: Vec<_> = open.iter().filter(|it| waited(it) > TICK).collect();
+        waiting.sort_unstable_by_key(|it| std::cmp::Reverse(waited(it)));
+        waiting.iter().take(limit.div_ceil(20)).filter(|it| it.close()).count() > 0
+    }
+}

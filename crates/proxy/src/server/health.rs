@@ -1,0 +1,118 @@
+//! Active health checks: one task per target.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::header::{CONNECTION, HOST, USER_AGENT};
+use http::{Request, StatusCode};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::backend::Backend;
+use super::http::body::RequestBody;
+use super::http::upstream::{self, Http1};
+use super::target::{Target, is_local_error};
+use super::{Server, proxy_protocol};
+use crate::config::{self, BackendProtocol, CheckKind};
+use crate::status::Health;
+
+/// The interval until a new target has passed its first check.
+const FIRST_INTERVAL: Duration = Duration::from_millis(200);
+/// After this many failures, a new target is checked at the normal interval.
+const FIRST_CHECKS_MAX: u32 = 300;
+/// A port forward accepts every connection, and closes it if the guest refuses. A TCP check waits
+/// this long for that.
+const CLOSE_WAIT: Duration = Duration::from_millis(100);
+
+pub(super) async fn run(server: Rc<Server>, backend: Rc<Backend>, target: Rc<Target>) {
+    // Consecutive results that differ from the target's health.
+    let mut streak = 0;
+    while backend.contains(&target) {
+        let config = backend.config();
+        let mut interval = Duration::from_secs(config.health.interval);
+        if target.is_enabled() && target.endpoint.is_some() {
+            let limit = Duration::from_secs(config.health.timeout);
+            let result = timeout(limit, Box::pin(check(&config, &target))).await;
+            let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+            if target.is_enabled() && !result.as_ref().is_err_and(is_local_error) {
+                let result = result.map_err(|error| format!("health check failed: {error}"));
+                record(&server, &config.health, &target, result, &mut streak);
+            }
+            if target.health.get() == Health::Pending && streak < FIRST_CHECKS_MAX {
+                interval = FIRST_INTERVAL;
+            }
+        }
+        // Either outcome starts the next check.
+        let _ = timeout(interval, target.check_now.notified()).await;
+    }
+}
+
+fn record(
+    server: &Server,
+    check: &config::HealthCheck,
+    target: &Target,
+    result: Result<(), String>,
+    streak: &mut u32,
+) {
+    let (needed, next) = match (target.health.get(), result.is_ok()) {
+        (Health::Pending, true) => (1, Health::Healthy),
+        (Health::Pending, false) => (FIRST_CHECKS_MAX, Health::Unhealthy),
+        (Health::Unhealthy, true) => (check.rise, Health::Healthy),
+        (Health::Healthy, false) => (check.fall, Health::Unhealthy),
+        (health, _) => (0, health),
+    };
+    *streak += 1;
+    if *streak >= needed {
+        *streak = 0;
+        if target.health.replace(next) != next {
+            target.healthy_since.set(server.now());
+            target.pool.clear();
+        }
+    }
+    target.last_check.replace(Some(result));
+    server.targets_changed.notify_waiters();
+}
+
+async fn check(config: &config::Backend, target: &Target) -> io::Result<()> {
+    let port = target.endpoint.as_ref().and_then(|endpoint| endpoint.check_port);
+    if config.health.kind == CheckKind::None || port.is_none() {
+        return Ok(());
+    }
+    let stream = target.connect(port, &proxy_protocol::local(config.proxy_protocol)).await?;
+    let is_http = matches!(config.protocol, BackendProtocol::Http | BackendProtocol::Http2);
+    let accepted = match config.health.kind {
+        CheckKind::Http => 200..400,
+        CheckKind::Auto if is_http => 100..500,
+        _ => return stays_open(&stream).await,
+    };
+    match request(config, stream).await?.as_u16() {
+        status if accepted.contains(&status) => Ok(()),
+        status => Err(io::Error::other(format!("status {status}"))),
+    }
+}
+
+async fn stays_open(stream: &TcpStream) -> io::Result<()> {
+    match timeout(CLOSE_WAIT, stream.peek(&mut [0])).await {
+        Ok(Ok(0)) => Err(io::Error::other("the connection was closed")),
+        Ok(Err(error)) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+async fn request(config: &config::Backend, stream: TcpStream) -> io::Result<StatusCode> {
+    let (host, path) = (stream.peer_addr()?.to_string(), &config.health.path);
+    let builder = Request::builder().header(USER_AGENT, "novacron-health-check");
+    let no_response = |_| io::Error::other("no valid response");
+    let response = if config.protocol == BackendProtocol::Http2 {
+        let request = builder.uri(format!("http://{host}{path}")).body(RequestBody::empty());
+        let mut sender = upstream::http2_handshake(stream).await?;
+        sender.send_request(request.map_err(io::Error::other)?).await.map_err(no_response)?
+    } else {
+        let builder = builder.uri(path).header(HOST, host).header(CONNECTION, "close");
+        let request = builder.body(RequestBody::empty()).map_err(io::Error::other)?;
+        let mut connection = Http1::handshake(stream).await?;
+        connection.send(request).await.map_err(|error| no_response(error.into_error()))?
+    };
+    Ok(response.status())
+}

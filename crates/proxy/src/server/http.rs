@@ -1,0 +1,176 @@
+//! Serves HTTP/1 and HTTP/2 connections. `hyper` parses and frames all messages.
+
+pub(super) mod body;
+mod exchange;
+mod forward;
+mod headers;
+mod routing;
+pub(super) mod upstream;
+
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use http::{HeaderValue, Request, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::TokioIo;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+use super::connection::{Connection, Phase};
+use super::limits::Violation;
+use super::stream::{Client, Rewind, Transport};
+use super::target::Lease;
+use super::tunnel;
+use body::ResponseBody;
+
+/// The largest request or response head, in bytes.
+const HEAD_MAX: u32 = 64 << 10;
+const HTTP2_STREAMS_MAX: u32 = 100;
+/// The request body bytes that an HTTP/2 client may send ahead, per stream and per connection.
+const HTTP2_STREAM_WINDOW: u32 = 256 << 10;
+const HTTP2_CONNECTION_WINDOW: u32 = 1 << 20;
+
+/// The state that a connection's requests share.
+struct Session {
+    connection: Rc<Connection>,
+    /// The address that the client has connected to.
+    local: SocketAddr,
+    is_secure: bool,
+    forwarded_for: HeaderValue,
+    /// A request's body was not read to its end, so the parser cannot be replaced.
+    is_mid_body: Cell<bool>,
+    /// The target's side of a connection that has switched protocols.
+    upgraded: RefCell<Option<(Rewind<TcpStream>, Lease)>>,
+}
+
+#[derive(Clone)]
+struct Service(Rc<Session>);
+
+impl Service {
+    fn new(client: &Client) -> Option<Self> {
+        let stream = &client.inner;
+        let address = stream.connection.client.get().ip().to_string();
+        Some(Self(Rc::new(Session {
+            connection: stream.connection.clone(),
+            local: super::accept::canonical(stream.socket().local_addr().ok()?),
+            is_secure: matches!(stream.transport, Transport::Tls(_)),
+            forwarded_for: HeaderValue::try_from(address).ok()?,
+            is_mid_body: Cell::new(false),
+            upgraded: RefCell::default(),
+        })))
+    }
+}
+
+impl hyper::service::Service<Request<Incoming>> for Service {
+    type Response = Response<ResponseBody>;
+    type Error = Infallible;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>>>>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        Box::pin(forward::handle(exchange::Exchange::begin(self.0.clone()), request))
+    }
+}
+
+/// Runs `hyper`'s tasks on this thread.
+#[derive(Clone, Copy)]
+struct LocalExecutor;
+
+impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
+    fn execute(&self, future: F) {
+        tokio::task::spawn_local(future);
+    }
+}
+
+/// Lets the sweep wake this task.
+fn register_waker(connection: &Connection, context: &Context<'_>) {
+    connection.waker.borrow_mut().get_or_insert_with(|| context.waker().clone());
+}
+
+/// Serves requests until the connection ends, or returns it without its buffers once it is idle.
+pub(super) async fn serve_http1(mut client: Client) -> Option<Client> {
+    let service = Service::new(&client)?;
+    let (session, connection) = (service.0.clone(), client.inner.connection.clone());
+    client.inner.is_http1 = true;
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(HEAD_MAX as usize).writev(false);
+    let mut served = builder.serve_connection(TokioIo::new(client), service);
+    let ended = poll_fn(|context| {
+        register_waker(&connection, context);
+        match served.poll_without_shutdown(context) {
+            Poll::Pending if connection.should_park() && !session.is_mid_body.get() => {
+                Poll::Ready(None)
+            }
+            result => result.map(Some),
+        }
+    })
+    .await;
+    let http1::Parts { io, read_buf, .. } = served.into_parts();
+    let mut client = io.into_inner();
+    if !read_buf.is_empty() {
+        client.unread = [read_buf, client.unread].concat().into();
+    }
+    match (ended, session.upgraded.take()) {
+        (None, _) => {
+            if !client.unread.is_empty() {
+                connection.begin_headers();
+            }
+            return Some(client);
+        }
+        (Some(Ok(())), Some((target, _lease))) => {
+            // A reset is a normal end for a tunnel.
+            let _ = Box::pin(tunnel::relay(client, target, &mut 0)).await;
+            return None;
+        }
+        (Some(Err(error)), _) if error.is_parse() => connection.strike(Violation::Malformed),
+        _ => {}
+    }
+    linger(client, session.is_mid_body.get()).await;
+    None
+}
+
+/// Closes the sending side. If the client may still be sending, its bytes are read for a moment,
+/// because closing with unread bytes resets the connection and can destroy the response.
+async fn linger(mut client: Client, is_sending: bool) {
+    const LINGER: std::time::Duration = std::time::Duration::from_secs(2);
+    client.inner.is_http1 = false;
+    if client.shutdown().await.is_ok() && is_sending {
+        let mut sink = tokio::io::sink();
+        // The connection is closed whatever the result.
+        let _ = tokio::time::timeout(LINGER, tokio::io::copy(&mut client, &mut sink)).await;
+    }
+}
+
+pub(super) async fn serve_http2(client: Client) {
+    let Some(service) = Service::new(&client) else { return };
+    let connection = client.inner.connection.clone();
+    connection.enter(Phase::New);
+    let mut builder = http2::Builder::new(LocalExecutor);
+    builder.max_concurrent_streams(HTTP2_STREAMS_MAX).max_header_list_size(HEAD_MAX);
+    builder.initial_stream_window_size(HTTP2_STREAM_WINDOW);
+    builder.initial_connection_window_size(HTTP2_CONNECTION_WINDOW);
+    builder.max_send_buf_size(HEAD_MAX as usize);
+    let mut served = pin!(builder.serve_connection(TokioIo::new(client), service));
+    let mut is_closing = false;
+    let result = poll_fn(|context| {
+        if connection.server.retired.get() && !std::mem::replace(&mut is_closing, true) {
+            served.as_mut().graceful_shutdown();
+        }
+        register_waker(&connection, context);
+        served.as_mut().poll(context)
+    })
+    .await;
+    // `h2` ends floods of resets and CONTINUATION frames itself, and `hyper` hides its error type.
+    let cause = result.err().and_then(|error| Some(std::error::Error::source(&error)?.to_string()));
+    match cause {
+        Some(cause) if !cause.starts_with("connection error detected") => {}
+        Some(cause) if cause.contains("resets") => connection.strike(Violation::RapidReset),
+        Some(_) => connection.strike(Violation::Malformed),
+        None => {}
+    }
+}

@@ -1,0 +1,67 @@
+//! The accounting of one request, from its head until the end of its response.
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use super::Session;
+use crate::server::connection::Phase;
+use crate::server::statistics::Record;
+use crate::server::target::Lease;
+
+/// The status that is logged for a request that the client has abandoned.
+const CLIENT_CLOSED: u16 = 499;
+/// The most bytes of a method, host or path in the access log.
+const LOGGED_MAX: usize = 256;
+
+pub(super) struct Exchange {
+    pub session: Rc<Session>,
+    pub started: Instant,
+    /// Empty if the access log is off.
+    request: String,
+    pub status: Option<u16>,
+    pub lease: Option<Lease>,
+    pub sent_bytes: u64,
+}
+
+impl Exchange {
+    pub fn begin(session: Rc<Session>) -> Self {
+        let connection = &session.connection;
+        connection.requests.set(connection.requests.get() + 1);
+        connection.enter(Phase::Http);
+        let (started, request) = (Instant::now(), String::new());
+        Self { session, started, request, status: None, lease: None, sent_bytes: 0 }
+    }
+
+    /// Copies what the access log needs, so that it does not keep the request's buffer alive.
+    pub fn describe(&mut self, method: &str, host: &str, path: &str) {
+        let parts = [method, host, path].map(|it| &it[..it.floor_char_boundary(LOGGED_MAX)]);
+        self.request = parts.join(" ");
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        let (connection, duration) = (&self.session.connection, self.started.elapsed());
+        connection.requests.set(connection.requests.get() - 1);
+        if connection.phase() == Phase::Http {
+            connection.enter(Phase::Http);
+        }
+        if self.status.is_none() {
+            connection.count_cancellation();
+        }
+        let (statistics, status) =
+            (&connection.server.statistics, self.status.unwrap_or(CLIENT_CLOSED));
+        statistics.count_response(status, duration);
+        if !self.request.is_empty() {
+            statistics.append(Record {
+                client: connection.client.get().ip(),
+                request: std::mem::take(&mut self.request),
+                status,
+                target: self.lease.as_ref().map(|lease| lease.0.name.borrow().clone()),
+                sent_bytes: self.sent_bytes,
+                started: self.started,
+                duration,
+            });
+        }
+    }
+}

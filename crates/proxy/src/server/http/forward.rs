@@ -1,0 +1,334 @@
+//! Handles a request: applies the limits, sends it to a target, and retries where that is safe.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::header::{CONNECTION, CONTENT_TYPE, LOCATION, RETRY_AFTER};
+use http::request::Parts;
+use http::{HeaderValue, Request, Response, StatusCode, Version};
+use hyper::body::{Body, Incoming};
+use tokio::time::timeout;
+
+use super::body::{Content, RequestBody, ResponseBody, Upload};
+use super::exchange::Exchange;
+use super::routing::{self, Action};
+use super::upstream::{self, Http1, Http2, SendError};
+use super::{Session, headers};
+use crate::config::{self, BackendProtocol};
+use crate::server::backend::{Backend, Choice, Unavailable};
+use crate::server::limits::Violation;
+use crate::server::proxy_protocol;
+use crate::server::target::{Lease, Target, is_local_error};
+
+/// How often a request is sent again because a reused connection had been closed.
+const STALE_RETRIES: u32 = 4;
+
+/// Why a request got no response from a target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Failure {
+    Unavailable(Unavailable),
+    Connect,
+    /// The connection ended, or the response was invalid.
+    Response,
+    Timeout,
+    /// The client's body was incomplete or invalid.
+    Client,
+}
+
+impl Failure {
+    fn response(self) -> Response<Content> {
+        let (status, text) = match self {
+            Self::Unavailable(Unavailable::NoHealthyTarget) => (503, "no healthy target"),
+            Self::Unavailable(Unavailable::Overloaded) => (503, "all targets are at capacity"),
+            Self::Connect => (503, "no target accepts connections"),
+            Self::Response => (502, "the target sent no valid response"),
+            Self::Timeout => (504, "the target did not respond in time"),
+            Self::Client => (400, "the request body is incomplete"),
+        };
+        error_response(StatusCode::from_u16(status).unwrap_or_default(), text)
+    }
+}
+
+fn text_response(status: StatusCode, text: String) -> Response<Content> {
+    let mut response = Response::new(Content::Local(Some(text.into())));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+    response
+}
+
+fn error_response(status: StatusCode, reason: &str) -> Response<Content> {
+    let mut response = text_response(status, format!("{status}: {reason}\n"));
+    if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    response
+}
+
+pub(super) async fn handle(
+    mut exchange: Exchange,
+    request: Request<Incoming>,
+) -> Result<Response<ResponseBody>, Infallible> {
+    let (mut head, body) = request.into_parts();
+    let version = head.version;
+    let mut response = match admit(&mut exchange, &mut head) {
+        Action::Forward(backend) => {
+            let result = forward(&mut exchange, &backend, head, body).await;
+            result.unwrap_or_else(Failure::response)
+        }
+        local => {
+            drop(RequestBody::new(body, &exchange.session, false));
+            respond(local)
+        }
+    };
+    let (status, session) = (response.status(), &exchange.session);
+    let is_rejected = status == StatusCode::BAD_REQUEST && exchange.lease.is_none();
+    if version != Version::HTTP_2
+        && status != StatusCode::SWITCHING_PROTOCOLS
+        && (is_rejected || session.is_mid_body.get() || session.connection.server.retired.get())
+    {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    // An HTTP/1.0 target must not end the client's keep-alive.
+    *response.version_mut() = version;
+    exchange.status = Some(status.as_u16());
+    Ok(response.map(|content| ResponseBody::new(content, exchange)))
+}
+
+fn admit(exchange: &mut Exchange, head: &mut Parts) -> Action {
+    let session = exchange.session.clone();
+    let (connection, server) = (&session.connection, &session.connection.server);
+    let (settings, checked) = (server.settings.borrow(), headers::normalize(head));
+    if settings.access_log {
+        let host = if checked.is_ok() { headers::host(&head.headers) } else { "" };
+        exchange.describe(head.method.as_str(), host, head.uri.path());
+    }
+    if let Err(reason) = checked {
+        connection.strike(Violation::Malformed);
+        return Action::Respond(StatusCode::BAD_REQUEST, reason.to_owned());
+    }
+    let (client, now) = (connection.client.get().ip(), server.millis_at(exchange.started));
+    let permit = connection.permit.borrow();
+    if permit.as_ref().is_some_and(|it| !server.limiter.admit_request(Some(client), it, now)) {
+        server.statistics.count_rejection(Violation::RequestRate);
+        let reason = "the request rate limit is exceeded".to_owned();
+        return Action::Respond(StatusCode::TOO_MANY_REQUESTS, reason);
+    }
+    routing::route(&settings, &session, head)
+}
+
+fn respond(action: Action) -> Response<Content> {
+    match action {
+        Action::Respond(StatusCode::OK, text) => text_response(StatusCode::OK, text),
+        Action::Respond(status, reason) => error_response(status, reason.trim_end()),
+        Action::Redirect(status, location) => {
+            let mut response = text_response(status, format!("{status}\n"));
+            response.headers_mut().extend(location.try_into().ok().map(|it| (LOCATION, it)));
+            response
+        }
+        Action::Forward(_) => Failure::Response.response(),
+    }
+}
+
+async fn forward(
+    exchange: &mut Exchange,
+    backend: &Backend,
+    mut head: Parts,
+    body: Incoming,
+) -> Result<Response<Content>, Failure> {
+    let (session, config) = (exchange.session.clone(), backend.config());
+    let is_http2 = config.protocol == BackendProtocol::Http2;
+    let is_grpc = is_http2
+        && head
+            .headers
+            .get(CONTENT_TYPE)
+            .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
+    let cookie = config.sticky_cookie.as_deref();
+    let sticky = cookie.and_then(|cookie| headers::sticky_target(&head.headers, cookie));
+    let is_websocket =
+        headers::prepare_request(&mut head, &session, !body.is_end_stream(), is_http2);
+    let request = Request::from_parts(head, RequestBody::new(body, &session, is_grpc));
+    let mut response = send_with_retries(exchange, backend, &config, request, sticky).await?;
+    let Some(Lease(target)) = &exchange.lease else { return Err(Failure::Response) };
+    if matches!(response.status().as_u16(), 502..=504) {
+        backend.record_failure(target, session.connection.server.now());
+    } else {
+        target.failures.set(0);
+    }
+    if let Some(cookie) = cookie.filter(|_| sticky != Some(target.hash)) {
+        headers::set_sticky_target(response.headers_mut(), cookie, target.hash, session.is_secure);
+    }
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        headers::prepare_response(response.headers_mut());
+        return Ok(response);
+    }
+    let content = std::mem::replace(response.body_mut(), Content::Local(None));
+    let (Content::Http1 { connection: Some(connection), .. }, true) = (content, is_websocket)
+    else {
+        return Err(Failure::Response);
+    };
+    let socket = connection.into_upgraded().await.ok_or(Failure::Response)?;
+    session.upgraded.replace(Some((socket, Lease::new(target.clone()))));
+    Ok(response)
+}
+
+/// A request is sent again only if no byte of it was written, or if it is idempotent and has no
+/// body. Leaves the lease of the last target in `exchange`.
+async fn send_with_retries(
+    exchange: &mut Exchange,
+    backend: &Backend,
+    config: &config::Backend,
+    mut request: Request<RequestBody>,
+    sticky: Option<u64>,
+) -> Result<Response<Content>, Failure> {
+    let session = exchange.session.clone();
+    let (server, client) = (&session.connection.server, session.connection.client.get().ip());
+    let (mut tried, mut stale, mut now) = (Vec::new(), 0, server.millis_at(exchange.started));
+    loop {
+        exchange.lease = None;
+        let choice =
+            Choice { client, url: headers::path_and_query(request.uri()), sticky, tried: &tried };
+        let lease = match backend.choose(&choice, now) {
+            Ok(lease) => lease,
+            Err(_) => Box::pin(backend.wait_for_target(server, &choice))
+                .await
+                .map_err(Failure::Unavailable)?,
+        };
+        let target = exchange.lease.insert(lease).0.clone();
+        let Failed { failure, retry, is_stale } =
+            match attempt(&session, config, &target, request, now).await {
+                Ok(response) => return Ok(response),
+                Err(failed) => *failed,
+            };
+        now = server.now();
+        if is_stale && stale < STALE_RETRIES {
+            stale += 1;
+            target.pool.sweep(now);
+        } else {
+            if !matches!(failure, Failure::Client | Failure::Unavailable(_)) {
+                backend.record_failure(&target, now);
+            }
+            tried.push(target.hash);
+        }
+        request = retry.filter(|_| tried.len() <= config.retries as usize).ok_or(failure)?;
+        server.statistics.update(|counters| counters.retries += 1);
+    }
+}
+
+struct Failed {
+    failure: Failure,
+    /// The request, if it may be sent again.
+    retry: Option<Request<RequestBody>>,
+    /// The connection was reused, so the target may simply have closed it.
+    is_stale: bool,
+}
+
+enum Upstream {
+    Http1(Box<Http1>),
+    Http2(Http2),
+}
+
+async fn attempt(
+    session: &Session,
+    config: &config::Backend,
+    target: &Target,
+    request: Request<RequestBody>,
+    now: u64,
+) -> Result<Response<Content>, Box<Failed>> {
+    let reused = match config.protocol {
+        BackendProtocol::Http2 => {
+            target.pool.http2.borrow().clone().filter(|it| !it.is_closed()).map(Upstream::Http2)
+        }
+        _ => target.pool.take(now).map(Upstream::Http1),
+    };
+    let is_reused = reused.is_some();
+    let mut upstream = match reused {
+        Some(upstream) => upstream,
+        None => match Box::pin(connect(session, config, target)).await {
+            Ok(upstream) => upstream,
+            Err(failure) => {
+                return Err(Box::new(Failed { failure, retry: Some(request), is_stale: false }));
+            }
+        },
+    };
+    let upload = request.body().state();
+    let copy = (upload.is_none() && request.method().is_idempotent()).then(|| copy_head(&request));
+    let sent = async {
+        match &mut upstream {
+            Upstream::Http1(connection) => connection.send(request).await,
+            Upstream::Http2(sender) => Box::pin(sender.try_send_request(request)).await,
+        }
+    };
+    let limit = Duration::from_secs(config.response_timeout);
+    let (failure, retry) = match within_timeout(sent, limit, upload.as_ref()).await {
+        Some(Ok(response)) => {
+            return Ok(response.map(|body| match upstream {
+                Upstream::Http1(it) => {
+                    Content::Http1 { body, connection: Some(it), has_ended: false }
+                }
+                Upstream::Http2(_) => Content::Http2(body),
+            }));
+        }
+        Some(Err(_)) if upload.is_some_and(|it| it.get() == Upload::Failed) => {
+            (Failure::Client, None)
+        }
+        Some(Err(mut error)) => (Failure::Response, error.take_message().or(copy)),
+        None => (Failure::Timeout, None),
+    };
+    Err(Box::new(Failed { failure, retry, is_stale: is_reused && failure == Failure::Response }))
+}
+
+/// Waits for a response. The timeout starts again for as long as the request's body makes progress.
+async fn within_timeout(
+    sent: impl Future<Output = Result<Response<Incoming>, SendError>>,
+    limit: Duration,
+    upload: Option<&Rc<Cell<Upload>>>,
+) -> Option<Result<Response<Incoming>, SendError>> {
+    let mut sent = pin!(sent);
+    loop {
+        match timeout(limit, sent.as_mut()).await {
+            Ok(result) => return Some(result),
+            Err(_) if upload.is_some_and(|it| it.replace(Upload::Quiet) == Upload::Active) => {}
+            Err(_) => return None,
+        }
+    }
+}
+
+fn copy_head(request: &Request<RequestBody>) -> Request<RequestBody> {
+    let mut copy = Request::new(RequestBody::empty());
+    *copy.method_mut() = request.method().clone();
+    *copy.uri_mut() = request.uri().clone();
+    *copy.version_mut() = request.version();
+    *copy.headers_mut() = request.headers().clone();
+    copy
+}
+
+async fn connect(
+    session: &Session,
+    config: &config::Backend,
+    target: &Target,
+) -> Result<Upstream, Failure> {
+    let client = session.connection.client.get();
+    let preamble = proxy_protocol::header(config.proxy_protocol, client, session.local);
+    let connected = timeout(Duration::from_secs(config.connect_timeout), async {
+        let stream = target.connect(None, &preamble).await?;
+        if config.protocol == BackendProtocol::Http2 {
+            let sender = upstream::http2_handshake(stream).await?;
+            target.pool.http2.replace(Some(sender.clone()));
+            return io::Result::Ok(Upstream::Http2(sender));
+        }
+        let mut connection = Http1::handshake(stream).await?;
+        connection.is_private = !preamble.is_empty();
+        Ok(Upstream::Http1(connection))
+    });
+    match connected.await {
+        Ok(Ok(upstream)) => Ok(upstream),
+        Ok(Err(error)) if is_local_error(&error) => {
+            Err(Failure::Unavailable(Unavailable::Overloaded))
+        }
+        _ => Err(Failure::Connect),
+    }
+}

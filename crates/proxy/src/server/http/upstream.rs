@@ -1,0 +1,141 @@
+//! Connections to HTTP targets, and their reuse.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::{TrySendError, http1, http2};
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+
+use super::body::RequestBody;
+use super::{HEAD_MAX, LocalExecutor};
+use crate::server::stream::Rewind;
+
+/// How long after the start of its last request a connection may be reused, in milliseconds. Common
+/// servers close idle connections after 5 s or more, and a request that races with that is lost.
+const REUSE_LIMIT: u64 = 4000;
+const IDLE_MAX: usize = 1024;
+
+pub(in crate::server) type Http2 = http2::SendRequest<RequestBody>;
+pub(in crate::server) type SendError = TrySendError<Request<RequestBody>>;
+
+/// An HTTP/1 connection. It has no task of its own: the request that uses it drives it.
+pub(in crate::server) struct Http1 {
+    sender: http1::SendRequest<RequestBody>,
+    connection: Option<http1::Connection<TokioIo<TcpStream>, RequestBody>>,
+    /// The socket, once HTTP has ended on it.
+    released: Option<Rewind<TcpStream>>,
+    /// It belongs to one client, because it began with a PROXY protocol header.
+    pub is_private: bool,
+}
+
+impl Http1 {
+    pub async fn handshake(stream: TcpStream) -> io::Result<Box<Self>> {
+        let mut builder = http1::Builder::new();
+        builder.max_buf_size(HEAD_MAX as usize).writev(false);
+        let handshake = builder.handshake(TokioIo::new(stream));
+        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+        Ok(Box::new(Self {
+            sender,
+            connection: Some(connection),
+            released: None,
+            is_private: false,
+        }))
+    }
+
+    /// Reads and writes what is possible. Errors reach the request or its body.
+    pub fn drive(&mut self, context: &mut Context<'_>) {
+        let Some(connection) = &mut self.connection else { return };
+        if let Poll::Ready(result) = connection.poll_without_shutdown(context) {
+            let parts = self
+                .connection
+                .take()
+                .filter(|_| result.is_ok())
+                .map(http1::Connection::into_parts);
+            self.released =
+                parts.map(|it| Rewind { unread: it.read_buf, inner: it.io.into_inner() });
+        }
+    }
+
+    pub async fn send(
+        &mut self,
+        request: Request<RequestBody>,
+    ) -> Result<Response<Incoming>, SendError> {
+        let mut response = pin!(self.sender.try_send_request(request));
+        poll_fn(|context| {
+            self.drive(context);
+            // Only the connection completes the response, so only the connection needs the waker.
+            response.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        })
+        .await
+    }
+
+    /// The socket, after a response that has switched protocols.
+    pub(super) async fn into_upgraded(mut self: Box<Self>) -> Option<Rewind<TcpStream>> {
+        poll_fn(|context| {
+            self.drive(context);
+            if self.connection.is_none() {
+                Poll::Ready(self.released.take())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await
+    }
+
+    /// Whether it can take a request. This also notices that the target has closed it.
+    fn is_ready(&mut self) -> bool {
+        self.drive(&mut Context::from_waker(Waker::noop()));
+        self.connection.is_some() && self.sender.is_ready()
+    }
+}
+
+/// Starts an HTTP/2 connection. It ends when its last sender and request are dropped.
+pub(in crate::server) async fn http2_handshake(stream: TcpStream) -> io::Result<Http2> {
+    let mut builder = http2::Builder::new(LocalExecutor);
+    // All clients share the connection, so stalled streams must not use up its window.
+    builder.initial_stream_window_size(super::HTTP2_STREAM_WINDOW);
+    builder.initial_connection_window_size(1 << 30).max_header_list_size(HEAD_MAX);
+    let handshake = builder.handshake(TokioIo::new(stream));
+    let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+    tokio::task::spawn_local(connection);
+    Ok(sender)
+}
+
+/// The idle connections of one target.
+#[derive(Default)]
+pub(in crate::server) struct Pool {
+    /// With the time of their last use; the most recent last.
+    http1: RefCell<Vec<(Box<Http1>, u64)>>,
+    pub http2: RefCell<Option<Http2>>,
+}
+
+impl Pool {
+    /// The connection may have been closed since; it then returns the request unsent.
+    pub fn take(&self, now: u64) -> Option<Box<Http1>> {
+        let (connection, used) = self.http1.borrow_mut().pop()?;
+        (now < used + REUSE_LIMIT).then_some(connection)
+    }
+
+    pub fn put_back(&self, mut connection: Box<Http1>, used: u64) {
+        if !connection.is_private && self.http1.borrow().len() < IDLE_MAX && connection.is_ready() {
+            self.http1.borrow_mut().push((connection, used));
+        }
+    }
+
+    pub fn sweep(&self, now: u64) {
+        let mut idle = self.http1.take();
+        idle.retain_mut(|(connection, used)| now < *used + REUSE_LIMIT && connection.is_ready());
+        self.http1.replace(idle);
+    }
+
+    pub fn clear(&self) {
+        self.http1.take();
+        self.http2.take();
+    }
+}

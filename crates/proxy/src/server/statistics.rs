@@ -1,0 +1,98 @@
+//! Counters and the access log.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use super::limits::Violation;
+use crate::status::{Counters, DURATION_BUCKETS, LogEntry, LogQuery};
+
+/// The number of access log entries that are kept.
+const LOG_ENTRIES: usize = 1000;
+
+#[derive(Default)]
+pub(super) struct Statistics {
+    counters: RefCell<Counters>,
+    log: RefCell<VecDeque<Record>>,
+    logged: Cell<u64>,
+}
+
+/// An entry of the access log, in a form that is cheap to create.
+pub(super) struct Record {
+    pub client: IpAddr,
+    /// The method, the host and the path, separated by spaces.
+    pub request: String,
+    pub status: u16,
+    pub target: Option<Rc<str>>,
+    pub sent_bytes: u64,
+    pub started: Instant,
+    pub duration: Duration,
+}
+
+impl Statistics {
+    pub fn update(&self, change: impl FnOnce(&mut Counters)) {
+        change(&mut self.counters.borrow_mut());
+    }
+
+    pub fn counters(&self) -> Counters {
+        self.counters.borrow().clone()
+    }
+
+    pub fn count_rejection(&self, violation: Violation) {
+        let rejected = &mut self.counters.borrow_mut().rejected;
+        match rejected.get_mut(violation.as_str()) {
+            Some(count) => *count += 1,
+            None => drop(rejected.insert(violation.as_str().to_owned(), 1)),
+        }
+    }
+
+    pub fn count_response(&self, status: u16, duration: Duration) {
+        let (counters, micros) = (&mut *self.counters.borrow_mut(), micros(duration));
+        counters.responses[usize::from(status / 100).clamp(1, 5) - 1] += 1;
+        counters.duration_micros = counters.duration_micros.saturating_add(micros);
+        if let Some(bucket) = DURATION_BUCKETS.iter().position(|bound| micros <= *bound) {
+            counters.durations[bucket] += 1;
+        }
+    }
+
+    pub fn append(&self, record: Record) {
+        let mut log = self.log.borrow_mut();
+        if log.len() == LOG_ENTRIES {
+            log.pop_front();
+        }
+        log.push_back(record);
+        self.logged.set(self.logged.get() + 1);
+    }
+
+    pub fn log(&self, query: LogQuery) -> Vec<LogEntry> {
+        let (log, now) = (self.log.borrow(), crate::unix_millis());
+        // A higher number is from an earlier process.
+        let after = if query.after > self.logged.get() { 0 } else { query.after };
+        let numbered = (after + 1..=self.logged.get()).rev().zip(log.iter().rev());
+        let entry = |(sequence, record): (u64, &Record)| {
+            let mut parts = record.request.splitn(3, ' ').map(str::to_owned);
+            let age = record.started.elapsed().saturating_sub(record.duration);
+            LogEntry {
+                sequence,
+                time: now - i64::try_from(age.as_millis()).unwrap_or_default(),
+                client: record.client.to_string(),
+                method: parts.next().unwrap_or_default(),
+                host: parts.next().unwrap_or_default(),
+                path: parts.next().unwrap_or_default(),
+                status: record.status,
+                target: record.target.as_deref().unwrap_or_default().to_owned(),
+                sent_bytes: record.sent_bytes,
+                duration_micros: micros(record.duration),
+            }
+        };
+        let mut entries: Vec<_> = numbered.take(query.limit).map(entry).collect();
+        entries.reverse();
+        entries
+    }
+}
+
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
