@@ -41,6 +41,7 @@ pub use compute::access::Duplex;
 pub use config::{
     AgentConfig, Cidata, CidataRequest, Clock, HostFacts, PeerClient, Secrets, Timing,
 };
+pub use network::balancer::proxies::ProxySettings;
 pub use node::NODE_SPAN;
 pub use novacron_network::driver::SimulatedNetworks;
 pub use storage::pool::{ByteStream, Content, Opening, Pool, Pools};

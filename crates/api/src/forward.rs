@@ -70,6 +70,10 @@ async fn owning_node(api: &Api, path: &str) -> Option<String> {
             let vm: Object<Vm> = find(&state, project, name)?;
             Some(vm.status.placement?.node?.to_string())
         }
+        ["projects", project, "load-balancers", name, "traffic"] => {
+            let balancer: Object<novacron_model::LoadBalancer> = find(&state, project, name)?;
+            Some(balancer.status.node()?.to_string())
+        }
         ["projects", project, "volumes", name, "export"] => {
             let volume: Object<Volume> = find(&state, project, name)?;
             Some(volume.status.location?.node.to_string())

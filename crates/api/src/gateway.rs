@@ -7,6 +7,8 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::monitoring::metrics::{MetricHistory, Reading};
+use novacron_model::network::balancer::LoadBalancer;
+use novacron_model::network::balancer::traffic::{Traffic, TrafficQuery};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::storage::catalogue::Catalogue;
 use novacron_model::storage::image::Uploaded;
@@ -124,6 +126,11 @@ pub trait Gateway: Send + Sync + 'static {
 
     /// The progress of an image's upload.
     async fn uploaded(&self, image: &Object<Image>) -> Result<Uploaded>;
+
+    /// The live traffic of a load balancer on this node.
+    async fn traffic(&self, _: &Object<LoadBalancer>, _query: TrafficQuery) -> Result<Traffic> {
+        Err(novacron_model::Error::conflict("this server runs no load balancers"))
+    }
 
     /// The images that can be imported by name.
     async fn catalogue(&self) -> Result<Catalogue>;

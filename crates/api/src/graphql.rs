@@ -17,6 +17,7 @@ mod placement;
 mod query;
 mod subscription;
 mod traces;
+mod traffic;
 mod types;
 
 use std::sync::Arc;

@@ -14,6 +14,7 @@ mod rest;
 pub(crate) mod schemas;
 mod sessions;
 mod traces;
+mod traffic;
 
 use serde_json::{Map, Value, json};
 
@@ -34,6 +35,7 @@ pub fn document() -> Value {
     rest::add(&mut all);
     sessions::add(&mut all);
     traces::add(&mut all);
+    traffic::add(&mut all);
     json!({
         "openapi": "3.1.0",
         "info": {

@@ -17,6 +17,7 @@ pub mod sessions;
 pub mod streams;
 pub mod system;
 pub mod traces;
+pub(crate) mod traffic;
 pub mod uploads;
 pub mod usage;
 pub mod version;
@@ -114,6 +115,7 @@ fn resource_metrics() -> Router<Arc<Api>> {
         .merge(crate::prometheus::routes())
         .route("/v1/metrics/query", get(metrics::query))
         .route("/v1/node-metrics", get(metrics::nodes))
+        .route("/v1/projects/{project}/load-balancers/{name}/traffic", get(traffic::show))
         .route("/v1/nodes/{name}/metrics", get(metrics::node))
         .route("/v1/projects/{project}/vm-metrics", get(metrics::vms))
         .route("/v1/projects/{project}/vms/{name}/metrics", get(metrics::vm))

@@ -15,6 +15,7 @@ use novacron_agent::Secrets;
 use novacron_api::Cluster;
 use novacron_control::backup;
 use novacron_control::cluster::member::was_assigned;
+use novacron_control::network::balancer;
 use novacron_model::compute::vm::firmware_state;
 use novacron_model::compute::vm::migration::LEFT;
 use novacron_model::key::NODE_INDEX;
@@ -205,7 +206,7 @@ async fn caught_up_store(member: &Member) -> Result<Arc<RaftStore>> {
     store.catch_up().await.then(|| store.clone()).ok_or_else(behind)
 }
 
-/// Decrypts a secret that a VM, backup or restore on the worker needs.
+/// Decrypts a secret that a VM, backup, restore or load balancer on the worker needs.
 fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     let (node, DecryptRequest { vm, secret }) = parse_request(member, number, body)?;
     let state = member.store()?.snapshot();
@@ -213,25 +214,33 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     let decrypt = |secret: &Secret| member.keys.ring.open(secret).ok();
     let for_backups = backup::secrets::needed_by(&state, vm.as_str(), node.as_str());
     let for_backups: Vec<String> = for_backups.iter().filter_map(decrypt).collect();
+    let tls_keys = balancer::secrets::uploaded_keys(&state, vm.as_str(), node.as_str());
+    let is_for_balancer = |plain: &String| {
+        balancer::secrets::is_issued_key(&state, vm.as_str(), node.as_str(), plain)
+            || tls_keys.iter().filter_map(decrypt).any(|key| key == *plain)
+    };
     let vm = vm_on_node(&state, vm.as_str(), node.as_str());
     let prefix = vm.as_ref().map(|vm| firmware_state::prefix(vm.meta.uid));
     let password = vm.and_then(|vm| vm.spec.cloud_init?.password);
     let password = password.as_ref().and_then(decrypt);
     let is_own = |plain: &String| {
         for_backups.contains(plain)
+            || is_for_balancer(plain)
             || Some(plain) == password.as_ref()
             || prefix.as_ref().is_some_and(|it| plain.starts_with(it))
     };
     decrypt(&secret).filter(is_own).ok_or_else(|| not_own_secret(&node))
 }
 
-/// Encrypts the firmware state of a VM on the worker.
+/// Encrypts the firmware state of a VM, or the issued key of a load balancer, on the worker.
 async fn seal_firmware(member: &Member, number: u64, body: &[u8]) -> Result<Option<Secret>> {
     let (node, (key, plain)): (_, (novacron_store::Key, String)) =
         parse_request(member, number, body)?;
     let state = member.store()?.snapshot();
     let vm = vm_on_node(&state, key.as_str(), node.as_str());
-    if !vm.is_some_and(|vm| plain.starts_with(&firmware_state::prefix(vm.meta.uid))) {
+    if !vm.is_some_and(|vm| plain.starts_with(&firmware_state::prefix(vm.meta.uid)))
+        && !balancer::secrets::is_issued_key(&state, key.as_str(), node.as_str(), &plain)
+    {
         return Err(not_own_secret(&node));
     }
     member.keys.ring.seal(&state, &key, plain).await

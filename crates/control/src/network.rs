@@ -2,7 +2,7 @@
 
 mod address_pool;
 mod allocate;
-pub(crate) mod balancer;
+pub mod balancer;
 pub mod floating_ip;
 pub(crate) mod nic;
 pub(crate) mod port;

@@ -17,7 +17,7 @@ pub async fn trim_periodically() {
     }
 }
 
-fn trim() {
+pub fn trim() {
     // SAFETY: it takes no pointer, touches only free memory, and is safe on any thread at any time.
     unsafe { libmimalloc_sys::mi_collect(true) };
 }

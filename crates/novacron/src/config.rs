@@ -45,6 +45,8 @@ pub struct Config {
     #[serde(default)]
     pub network: crate::network::Settings,
     #[serde(default)]
+    pub acme: crate::proxy::AcmeSettings,
+    #[serde(default)]
     pub images: Images,
     #[serde(default)]
     pub backup: Backup,

@@ -10,6 +10,8 @@ use novacron_agent::AgentHandle;
 use novacron_api::gateway::{ByteStream, Content, Duplex, Gateway};
 use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::monitoring::metrics::{MetricHistory, Reading};
+use novacron_model::network::balancer::LoadBalancer;
+use novacron_model::network::balancer::traffic::{Traffic, TrafficQuery};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::storage::catalogue::Catalogue as Listing;
 use novacron_model::storage::image::Uploaded;
@@ -241,6 +243,17 @@ impl Gateway for LocalGateway {
     async fn uploaded(&self, image: &Object<Image>) -> Result<Uploaded> {
         let (image, node) = self.image_location(image).await?;
         self.agent(node.as_str())?.uploaded(&image).await
+    }
+
+    async fn traffic(
+        &self,
+        balancer: &Object<LoadBalancer>,
+        query: TrafficQuery,
+    ) -> Result<Traffic> {
+        let node = balancer.status.node().ok_or_else(|| {
+            Error::conflict(format!("load balancer \"{}\" has no node yet", balancer.name()))
+        })?;
+        self.agent(node.as_str())?.traffic(balancer, query).await
     }
 
     async fn catalogue(&self) -> Result<Listing> {

@@ -20,6 +20,7 @@ mod nbd_server;
 mod network;
 mod nodes;
 mod notify;
+mod proxy;
 mod server;
 mod services;
 mod state;
@@ -64,6 +65,9 @@ enum Command {
     /// Serve a disk of a backup to a guest
     #[command(hide = true)]
     NbdServer(nbd_server::Args),
+    /// Run the proxy of one load balancer
+    #[command(hide = true)]
+    Proxy(proxy::Args),
     /// Join a cluster with many simulated workers
     #[command(hide = true)]
     Fleet(fleet::Args),
@@ -106,11 +110,11 @@ fn main() -> ExitCode {
     // The token has been read. Child processes, which handle tenants' data, must not inherit it.
     // SAFETY: no other thread has been started yet.
     unsafe { std::env::remove_var("NOVACRON_JOIN_TOKEN") };
-    if let Command::Keeper(args) = &cli.command {
-        return watchdog::run(args);
-    }
-    if let Command::NbdServer(args) = &cli.command {
-        return nbd_server::run(args);
+    match &cli.command {
+        Command::Keeper(args) => return watchdog::run(args),
+        Command::NbdServer(args) => return nbd_server::run(args),
+        Command::Proxy(args) => return proxy::run(args),
+        _ => {}
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -137,7 +141,7 @@ fn main() -> ExitCode {
         Command::Db(command) => runtime.block_on(db::run(command, &cli.globals)),
         Command::Fleet(args) => runtime.block_on(fleet::run(&args)),
         // Handled above, before the runtime was started.
-        Command::Keeper(_) | Command::NbdServer(_) => Ok(()),
+        Command::Keeper(_) | Command::NbdServer(_) | Command::Proxy(_) => Ok(()),
         Command::Doctor(args) => return runtime.block_on(doctor::run(&args, &cli.globals)),
         Command::Reference { openapi: true } => {
             println!("{}", novacron_api::openapi());

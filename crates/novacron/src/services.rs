@@ -6,6 +6,7 @@ mod backup_metrics;
 mod check_in;
 mod history;
 mod leader;
+mod load_balancers;
 mod removal;
 mod state_backup;
 mod store;
@@ -50,6 +51,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::AgentsStarted, history::backfill_service),
     (Stage::AgentsStarted, alerts::service),
     (Stage::AgentsStarted, state_backup::service),
+    (Stage::AgentsStarted, load_balancers::register),
     (Stage::AgentsStarted, backup_metrics::register),
 ];
 

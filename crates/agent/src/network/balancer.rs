@@ -1,8 +1,15 @@
 //! The node's part of load balancing: it runs the proxies that are placed here, and forwards the
 //! ports of local targets on `user` networks.
 
+mod certificates;
+mod config;
+mod events;
 mod forwards;
+mod host;
+pub(crate) mod proxies;
+mod runner;
 mod simulated;
+mod traffic;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +32,15 @@ pub(crate) fn start(node: &Arc<Node>) {
     node.spawn(forwards::run(node.clone()));
     if node.config.host.simulated {
         node.spawn(simulated::run(node.clone()));
+    }
+}
+
+impl crate::AgentHandle {
+    /// Runs the proxies of this node's load balancers, and adopts those of an earlier daemon.
+    pub fn start_proxies(&self, settings: proxies::ProxySettings) {
+        if !self.node.config.host.simulated {
+            self.node.spawn(proxies::run(self.node.clone(), settings));
+        }
     }
 }
 

@@ -58,6 +58,8 @@ const EXTRA_CHECKS: &[ExtraCheck] = &[
     ("GET /v1/projects/{project}/volumes/{name}/export", "-", InProject, "volume:export"),
     ("GET /v1/projects/{project}/images/{name}/content", "-", InProject, "image:read"),
     ("PUT /v1/projects/{project}/images/{name}/content", "-", InProject, "image:create"),
+    ("GET /v1/projects/{project}/load-balancers/{name}/traffic", "loadBalancerTraffic", InProject,
+        "load-balancer:read"),
     ("GET /v1/projects/{project}/events", "events", InProject, "event:read"),
     ("GET /v1/events", "-", System, "event:read"),
     ("GET /v1/projects/{project}/usage", "usage", InProject, "history:read"),

@@ -32,6 +32,7 @@ pub(super) fn root(types: &Types) -> Object {
         .field(super::keys::status())
         .field(super::traces::of_task())
         .field(super::traces::by_id())
+        .field(super::traffic::field())
         .field(catalogue_field())
         .field(super::autoscaling::simulate(types))
         .field(system_field())

@@ -102,6 +102,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<Uploaded>(&mut found);
     collect::<Catalogue>(&mut found);
     collect::<MetricSeries>(&mut found);
+    collect::<novacron_model::network::balancer::traffic::Traffic>(&mut found);
     collect::<MetricSummaryList>(&mut found);
     collect::<novacron_model::monitoring::query::QueryResult>(&mut found);
     collect::<DeletePreview>(&mut found);

@@ -3,6 +3,7 @@
 mod columns;
 mod flags;
 mod rules;
+mod traffic;
 
 use std::time::Duration;
 
@@ -71,6 +72,14 @@ pub enum BalancerCommand {
     },
     /// Delete load balancers; their VMs keep running
     Delete(DeleteArgs),
+    /// Show live counters, the load of each target and the blocked sources
+    Traffic {
+        /// Name of the load balancer
+        #[arg(value_name = "LB")]
+        name: String,
+    },
+    /// Print the access log
+    Logs(traffic::AccessLogArgs),
     /// Add or remove a rule that routes or redirects requests by host, path and header
     Route(rules::RouteArgs),
     /// Drop all traffic from an address or prefix
@@ -95,6 +104,8 @@ impl BalancerCommand {
             }
             Self::Edit { name } => edit::edit(session, &NOUN, &name).await,
             Self::Delete(args) => delete::delete(session, &NOUN, &args).await,
+            Self::Traffic { name } => traffic::show(session, &name).await,
+            Self::Logs(args) => args.run(session).await,
             Self::Route(args) => args.run(session).await,
             Self::Deny(args) => args.run(session).await,
             Self::Allow(args) => args.run(session).await,

@@ -41,6 +41,11 @@ pub const ALL: &[BuiltIn] = &[
     checks::QUORUM_AT_RISK,
     checks::POOL_FILLING,
     checks::CERTIFICATE_EXPIRY,
+    crate::network::balancer::alerts::UNAVAILABLE,
+    crate::network::balancer::alerts::DEGRADED,
+    crate::network::balancer::alerts::CERTIFICATE_EXPIRY,
+    crate::network::balancer::alerts::ERROR_RATE,
+    crate::network::balancer::alerts::FLOOD,
     BuiltIn {
         name: "anomaly",
         description: "A metric is outside its expected range.",

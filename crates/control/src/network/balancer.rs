@@ -1,26 +1,31 @@
-//! Load balancers: admission and hooks. [`plan`] places the proxy, and [`targets`] selects its VMs.
+//! Load balancers: admission and hooks. `plan` places the proxy, and `targets` selects its VMs.
 
+pub(crate) mod alerts;
 mod certificate;
 mod plan;
+pub mod secrets;
 mod targets;
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use novacron_model::compute::vm::PortForward;
 use novacron_model::network::balancer::{
-    ISSUED, LoadBalancerSpec, LoadBalancerStatus, PLACEMENT, PROXY, SELECTION,
+    ISSUED, Listener, LoadBalancerSpec, LoadBalancerStatus, PLACEMENT, PROXY, SELECTION,
 };
+use novacron_model::network::floating_ip::Holder;
 use novacron_model::request::Draft;
 use novacron_model::tenancy::quota::QuotaResource;
-use novacron_model::{Error, LoadBalancer, Node, Object, Result, key};
+use novacron_model::{Error, FloatingIp, LoadBalancer, Name, Network, Node, Object, Result, key};
 use novacron_store::version::LOAD_BALANCERS;
 use novacron_store::{Key, Snapshot, Txn, object};
+use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged_record};
 use crate::cluster::worker::{References, Sections, WorkerRules, Write};
 use crate::compute::vm::ports;
 use crate::index::Row;
 use crate::kind::{Controlled, Hooks, QuotaUsage, Since};
+use crate::network::floating_ip;
 use crate::reference;
 
 impl Controlled for LoadBalancer {
@@ -42,8 +47,14 @@ impl Controlled for LoadBalancer {
 }
 
 fn references(state: &Snapshot, key: &str, references: &mut References) {
-    if let Ok(Some(balancer)) = object::get_spec::<LoadBalancer>(state, key) {
-        references.add_project(&balancer);
+    let Ok(Some(balancer)) = object::by_key::<LoadBalancer>(state, key) else { return };
+    references.add_project(&balancer);
+    if let Some(name) = &balancer.spec.floating_ip {
+        references.add::<FloatingIp>(name.as_str());
+    }
+    let targets = balancer.status.selection.iter().flat_map(|selection| &selection.targets);
+    for network in targets.filter_map(|target| target.endpoint.as_ref()?.network.as_ref()) {
+        references.follow::<Network>(network.as_str());
     }
 }
 
@@ -65,10 +76,11 @@ fn keys(state: &Snapshot, prefix: &str) -> Vec<Key> {
 
 impl Resource for LoadBalancer {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        let (mut txn, mut spec) = (Txn::new(), draft.spec);
+        let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
-        let rows = admit(request, &mut txn, &mut spec, None)?;
-        let balancer = Object::<Self> { meta, spec, status: LoadBalancerStatus::default() };
+        let status = LoadBalancerStatus::default();
+        let mut balancer = Object::<Self> { meta, spec: draft.spec, status };
+        let rows = admit(request, &mut txn, &mut balancer, None)?;
         request.put_new(&mut txn, &balancer, rows)?;
         Ok(Admitted::done(txn))
     }
@@ -79,7 +91,7 @@ impl Resource for LoadBalancer {
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         let mut txn = Txn::new();
-        let rows = admit(request, &mut txn, &mut new.spec, Some(old))?;
+        let rows = admit(request, &mut txn, &mut new, Some(old))?;
         request.put_changed(&mut txn, old, &new, Some(rows))?;
         Ok(Admitted::done(txn))
     }
@@ -94,6 +106,7 @@ impl Resource for LoadBalancer {
         // The planner adds a membership only together with a new selection.
         require_unchanged_record(&mut txn, state, &key::section(&own, SELECTION));
         txn.deletes.extend(targets::membership_keys(state, &own, old.name()));
+        release_address(&mut txn, state, request.project_ref()?.uid, old, None)?;
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }
@@ -103,10 +116,11 @@ impl Resource for LoadBalancer {
 fn admit(
     request: &Request<'_>,
     txn: &mut Txn,
-    spec: &mut LoadBalancerSpec,
+    balancer: &mut Object<LoadBalancer>,
     old: Option<&Object<LoadBalancer>>,
 ) -> Result<Vec<Row>> {
     let (state, project) = (request.state, request.project_ref()?);
+    let spec = &mut balancer.spec;
     spec.check()?;
     spec.deny.retain(|denied| denied.until.is_none_or(|until| until > request.now));
     certificate::admit(request, spec, old.map_or(&[][..], |old| &old.spec.certificates))?;
@@ -127,25 +141,57 @@ fn admit(
         }
     }
     let own = old.map(|old| key::object::<LoadBalancer>(Some(project.uid), old.name()));
+    if let Some(old) = old {
+        release_address(txn, state, project.uid, old, balancer.spec.floating_ip.as_ref())?;
+    }
+    let node = old.and_then(|old| old.status.node());
+    let address = hold_address(txn, state, project.uid, balancer, node)?;
     let mut rows = Vec::new();
-    for (index, port) in host_ports(spec).iter().enumerate() {
+    for (index, port) in host_ports(&balancer.spec, address).iter().enumerate() {
         ports::claim_port(state, txn, &project, port, &mut rows, own.as_deref())
             .map_err(|error| error.at(format!("spec.listeners[{index}].port")))?;
     }
     Ok(rows)
 }
 
-/// The address that the listeners bind to.
-fn listen_address(spec: &LoadBalancerSpec) -> IpAddr {
-    spec.address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED))
+/// Holds the floating IP for `node`, if there is one. Returns the address to listen on.
+fn hold_address(
+    txn: &mut Txn,
+    state: &Snapshot,
+    project: Uuid,
+    balancer: &Object<LoadBalancer>,
+    node: Option<&Name>,
+) -> Result<IpAddr> {
+    let spec = &balancer.spec;
+    let Some(name) = &spec.floating_ip else {
+        return Ok(spec.address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)));
+    };
+    let mut ports: Vec<u16> = spec.listeners.iter().map(|listener| listener.port).collect();
+    ports.sort_unstable();
+    ports.dedup();
+    let holder = Holder { object: balancer.reference(), node: node.cloned(), ports };
+    floating_ip::hold(txn, state, project, name.as_str(), &holder).map(IpAddr::V4)
+}
+
+/// Releases a load balancer's floating IP, unless it is `kept`.
+fn release_address(
+    txn: &mut Txn,
+    state: &Snapshot,
+    project: Uuid,
+    balancer: &Object<LoadBalancer>,
+    kept: Option<&Name>,
+) -> Result<()> {
+    let released = balancer.spec.floating_ip.as_ref().filter(|name| Some(*name) != kept);
+    released.map_or(Ok(()), |name| {
+        floating_ip::release(txn, state, project, name.as_str(), balancer.meta.uid)
+    })
 }
 
 /// The listeners' ports. They share one cluster-wide index with the VMs' port forwards.
-fn host_ports(spec: &LoadBalancerSpec) -> Vec<PortForward> {
-    let address = listen_address(spec);
-    let ports =
-        spec.listeners.iter().map(|listener| (listener.port, listener.protocol.transport()));
-    ports
-        .map(|(port, protocol)| PortForward { address, host: port, guest: port, protocol })
-        .collect()
+fn host_ports(spec: &LoadBalancerSpec, address: IpAddr) -> Vec<PortForward> {
+    let port = |listener: &Listener| {
+        let protocol = listener.protocol.transport();
+        PortForward { address, host: listener.port, guest: listener.port, protocol }
+    };
+    spec.listeners.iter().map(port).collect()
 }

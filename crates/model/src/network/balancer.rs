@@ -161,6 +161,9 @@ pub enum LoadBalancerState {
 pub struct BalancerPlacement {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Name>,
+    /// The spec generation that it was planned for.
+    #[serde(default)]
+    pub generation: u64,
     /// The address that the listeners bind to.
     #[serde(default)]
     pub address: String,

@@ -72,6 +72,9 @@ pub struct SpecFlags {
     /// Address of the node to listen on [default: all IPv4 addresses]
     #[arg(long, value_name = "ADDRESS")]
     address: Option<IpAddr>,
+    /// Floating IP to listen on; it moves with the proxy when their node fails
+    #[arg(long, value_name = "NAME", conflicts_with = "address")]
+    floating_ip: Option<String>,
     /// How long a target's stop, restart or migration waits for its requests [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     drain_timeout: Option<Seconds>,
@@ -102,7 +105,10 @@ impl SpecFlags {
             put(&mut spec["acme"], "email", self.acme_email.as_deref());
         }
         put(spec, "node", self.node.as_deref());
-        put(spec, "address", self.address.map(|address| address.to_string()));
+        if self.address.is_some() || self.floating_ip.is_some() {
+            spec["address"] = json!(self.address);
+            spec["floating_ip"] = json!(self.floating_ip);
+        }
         put(spec, "drain_timeout", self.drain_timeout.map(|timeout| timeout.0));
         for (name, value) in &self.limit {
             let value = value.parse::<u64>().map_or_else(|_| json!(value), Value::from);

@@ -8,7 +8,7 @@ use novacron_model::{Level, LoadBalancer, Member, Name, Node, Object, Result, Ti
 use novacron_store::{Snapshot, Txn, object};
 use serde::{Deserialize, Serialize};
 
-use super::{host_ports, listen_address, targets};
+use super::{hold_address, host_ports, release_address, targets};
 use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record, rewrite};
 use crate::cluster::data_key;
 use crate::compute::vm::ports;
@@ -57,12 +57,20 @@ pub(super) fn plan(state: &Snapshot, key: &str, now: Time) -> Result<Plan> {
 fn place(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     let Context { state, key, balancer, .. } = *context;
     let (node, reason) = choose_node(state, balancer);
-    let address = listen_address(&balancer.spec);
-    let host = match &node {
-        Some(node) if address.is_unspecified() => node_host(state, node),
-        _ => address.to_string(),
+    let generation = balancer.meta.generation;
+    let placement = match hold_address(txn, state, context.project.uid, balancer, node.as_ref()) {
+        Ok(address) => {
+            let host = match &node {
+                Some(node) if address.is_unspecified() => node_host(state, node),
+                _ => address.to_string(),
+            };
+            BalancerPlacement { node, generation, address: address.to_string(), host, reason }
+        }
+        Err(error) => {
+            let reason = Some(error.message);
+            BalancerPlacement { generation, reason, ..BalancerPlacement::default() }
+        }
     };
-    let placement = BalancerPlacement { node, address: address.to_string(), host, reason };
     if balancer.status.placement.as_ref() == Some(&placement) {
         return Ok(());
     }
@@ -88,7 +96,15 @@ fn choose_node(
     };
     let wanted = balancer.spec.node.as_ref().or(balancer.status.node());
     if let Some(name) = wanted {
-        match node_state(name) {
+        let (spec, current) = (&balancer.spec, node_state(name));
+        if spec.floating_ip.is_some()
+            && spec.node.is_none()
+            && matches!(current, Some(NodeState::Lost | NodeState::Fenced | NodeState::Maintenance))
+            && let Some(other) = least_loaded_node(state)
+        {
+            return (Some(other), None);
+        }
+        match current {
             Some(NodeState::Lost | NodeState::Fenced) => {
                 return (Some(name.clone()), Some(format!("node \"{name}\" is lost")));
             }
@@ -143,11 +159,17 @@ fn accept_or_revert(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     let Some(accepted) = accepted.filter(|accepted| accepted.spec != balancer.spec) else {
         return Ok(());
     };
-    let mut rows: Vec<_> = host_ports(&accepted.spec).iter().flat_map(ports::port_rows).collect();
+    let (project, reverted) =
+        (context.project.uid, Object { spec: accepted.spec, ..balancer.clone() });
+    let Ok(address) = hold_address(txn, state, project, &reverted, balancer.status.node()) else {
+        return Ok(());
+    };
+    release_address(txn, state, project, balancer, reverted.spec.floating_ip.as_ref())?;
+    let mut rows: Vec<_> =
+        host_ports(&reverted.spec, address).iter().flat_map(ports::port_rows).collect();
     rows.sort();
     rows.dedup();
-    let reverted = Object { spec: accepted.spec, ..balancer.clone() };
-    rewrite(txn, state, Some(context.project.uid), balancer, &reverted, Some(rows))?;
+    rewrite(txn, state, Some(project), balancer, &reverted, Some(rows))?;
     require_unchanged_record(txn, state, &key::section(key, PROXY));
     let refused = RefusedSpec { generation, error: error.clone() };
     object::put_section(txn, state, key, REFUSED, &refused, Vec::new())?;

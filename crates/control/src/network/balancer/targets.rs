@@ -83,12 +83,30 @@ pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
             txn.deletes.push(Key::from(key::section(vm_key.as_str(), &section)));
         }
     }
-    if !is_unchanged {
-        require_unchanged_record(txn, state, &key::section(key, SELECTION));
-        let selection = TargetSet { version: previous.version + 1, targets };
-        object::put_section(txn, state, key, SELECTION, &selection, Vec::new())?;
+    let version = previous.version + u64::from(!is_unchanged);
+    write_selection(context, txn, &TargetSet { version, targets })
+}
+
+/// Writes a changed selection, with the rows that connect the proxy's node to managed networks.
+fn write_selection(context: &Context<'_>, txn: &mut Txn, selection: &TargetSet) -> Result<()> {
+    let Context { state, key, balancer, .. } = *context;
+    let endpoints = selection.targets.iter().filter_map(|target| target.endpoint.as_ref());
+    let managed = endpoints.filter(|it| it.mac.is_none()).filter_map(|it| it.network.as_ref());
+    let access_row = |name: &Name| {
+        let network = object::get::<Network>(state, Some(context.project.uid), name.as_str());
+        Some(network::access_row(network.ok()??.meta.uid, balancer.status.node()?.as_str()))
+    };
+    let names: BTreeSet<&Name> = managed.collect();
+    let rows: Vec<_> = names.into_iter().filter_map(access_row).collect();
+    let section = key::section(key, SELECTION);
+    let has_rows = state.get(&section).is_some_and(|record| {
+        record.index.len() == rows.len() && rows.iter().all(|row| record.index.contains(row))
+    });
+    if has_rows && balancer.status.selection.as_ref() == Some(selection) {
+        return Ok(());
     }
-    Ok(())
+    require_unchanged_record(txn, state, &section);
+    object::put_section(txn, state, key, SELECTION, selection, rows)
 }
 
 /// The project's VMs that have a backend's first label, or a membership.
@@ -206,14 +224,30 @@ fn endpoint(
         }
         return forwarded_endpoint(context, vm_key, vm, guest);
     }
+    let (port, check_port, name) = (guest[0].port, guest[1].port, Name::new(name).ok());
+    if network.spec.kind == NetworkKind::Managed {
+        let ports = crate::network::port::of_vm(context.state, vm.meta.uid);
+        let own = ports.iter().find(|it| it.spec.network_uid == network.meta.uid);
+        let address = own.and_then(|it| it.spec.host_address).ok_or("its NIC has no address")?;
+        let addresses = vec![address.into()];
+        return Ok(Endpoint {
+            addresses,
+            port,
+            check_port,
+            network: name,
+            device: None,
+            mac: None,
+        });
+    }
     let runtime = runtime.ok_or("the VM is starting")?;
     let mac = runtime.nics.get(nic).ok_or("the VM is starting")?.mac.clone();
     let claimed = runtime.agent.iter().flat_map(|agent| &agent.addresses);
     let claimed = claimed.filter_map(|address| address.split('/').next()?.parse().ok());
     Ok(Endpoint {
         addresses: claimed.filter(std::net::IpAddr::is_ipv4).take(CLAIMED_ADDRESSES_MAX).collect(),
-        port: guest[0].port,
-        check_port: guest[1].port,
+        port,
+        check_port,
+        network: name,
         device: network.spec.bridge,
         mac: Some(mac),
     })
@@ -240,5 +274,12 @@ fn forwarded_endpoint(
     };
     let (traffic, check) = (host(guest[0])?, host(guest[1])?);
     let (port, check_port) = (traffic.port(), check.port());
-    Ok(Endpoint { addresses: vec![traffic.ip()], port, check_port, device: None, mac: None })
+    Ok(Endpoint {
+        addresses: vec![traffic.ip()],
+        port,
+        check_port,
+        network: None,
+        device: None,
+        mac: None,
+    })
 }

@@ -42,6 +42,8 @@ impl LoadBalancerSpec {
         self.acme.iter().try_for_each(|acme| self.check_acme(acme))?;
         let is_multicast = self.address.is_some_and(|address| address.is_multicast());
         require(!is_multicast, "spec.address", "a listener cannot use a multicast address")?;
+        let has_both = self.address.is_some() && self.floating_ip.is_some();
+        require(!has_both, "spec.address", "set either an address or a floating IP")?;
         let limits = &self.protection;
         check_seconds("spec.drain_timeout", self.drain_timeout, 0..=3600)?;
         check_seconds("spec.protection.header_timeout", limits.header_timeout, 1..=3600)?;

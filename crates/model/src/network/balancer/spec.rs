@@ -36,6 +36,10 @@ pub struct LoadBalancerSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "192.0.2.10")]
     pub address: Option<IpAddr>,
+    /// A floating IP to listen on instead. Unless `node` is set, the proxy and the address move to
+    /// another node when theirs is lost or drained.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub floating_ip: Option<Name>,
     /// How long a stop, restart, deletion or migration of a target waits for its open requests and
     /// connections.
     #[serde(default = "drain_timeout")]

@@ -71,7 +71,10 @@ pub struct Endpoint {
     pub addresses: Vec<IpAddr>,
     pub port: u16,
     pub check_port: u16,
-    /// The host interface that leads to the guest. Absent for a port forward.
+    /// The bridge or managed network. Absent for a port forward.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<Name>,
+    /// The bridge that leads to the guest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<String>,
     /// An address is used only while it resolves to this MAC address on `device`.

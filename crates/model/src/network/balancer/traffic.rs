@@ -5,6 +5,17 @@ use utoipa::ToSchema;
 
 use crate::units::Time;
 
+/// The number of access log entries that a proxy keeps.
+pub const LOG_ENTRIES_MAX: u64 = 1000;
+
+/// Selects the most recent entries of the access log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TrafficQuery {
+    /// Only entries with a higher sequence number.
+    pub log_after: u64,
+    pub log_limit: u64,
+}
+
 /// Counters since the proxy started, and its current state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = LoadBalancerTraffic)]

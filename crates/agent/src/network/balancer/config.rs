@@ -1,0 +1,114 @@
+//! Translates a load balancer into the configuration of its proxy.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use novacron_model::compute::vm::Protocol;
+use novacron_model::network::balancer::target::{Endpoint, Target, TargetMode};
+use novacron_model::network::balancer::{Backend, DeniedSource, LoadBalancerSpec};
+use novacron_model::{Error, Result};
+use novacron_proxy::config::{self, Blocked, Certificate, Source};
+use novacron_proxy::host::neighbours;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// The reason of the sources that the spec blocks.
+pub(super) const DENY_LIST: &str = "deny_list";
+
+/// The parts of a configuration that are not in the spec.
+pub(super) struct Inputs<'a> {
+    pub address: IpAddr,
+    pub targets: &'a [Target],
+    pub certificates: Vec<Certificate>,
+    pub challenges: BTreeMap<String, String>,
+}
+
+pub(super) fn build(spec: &LoadBalancerSpec, inputs: Inputs<'_>) -> Result<config::Config> {
+    let mut backends = Vec::new();
+    for backend in &spec.backends {
+        let own = inputs.targets.iter().filter(|target| target.backend == backend.name);
+        let targets = own.map(|it| target(backend, it)).collect();
+        backends.push(config::Backend { targets, ..convert(backend)? });
+    }
+    Ok(config::Config {
+        address: inputs.address,
+        floating: spec.floating_ip.is_some(),
+        listeners: convert(&spec.listeners)?,
+        backends,
+        routes: convert(&spec.routes)?,
+        certificates: inputs.certificates,
+        challenges: inputs.challenges,
+        protection: convert(&spec.protection)?,
+        deny: spec.deny.iter().map(blocked).collect::<Result<_>>()?,
+        allow: convert(&spec.allow)?,
+        access_log: spec.access_log,
+    })
+}
+
+/// Converts between two types that have the same JSON form.
+fn convert<T: DeserializeOwned>(value: &impl Serialize) -> Result<T> {
+    let converted = serde_json::to_value(value).and_then(serde_json::from_value);
+    converted.map_err(|error| Error::internal(format!("the proxy rejects the spec: {error}")))
+}
+
+fn blocked(denied: &DeniedSource) -> Result<Blocked> {
+    let source = Source::try_from(denied.source.clone()).map_err(Error::internal)?;
+    Ok(Blocked { source, until: denied.until.map(|until| until.0), reason: DENY_LIST.to_owned() })
+}
+
+fn target(backend: &Backend, target: &Target) -> config::Target {
+    let mode = match target.mode {
+        TargetMode::Active => config::TargetMode::Active,
+        TargetMode::Migrating => config::TargetMode::Standby,
+        TargetMode::Switching => config::TargetMode::Paused,
+        TargetMode::Starting | TargetMode::Draining => config::TargetMode::Disabled,
+    };
+    let [_, (check_protocol, _)] = backend.guest_ports();
+    let endpoint = target.endpoint.as_ref().and_then(|endpoint| {
+        Some(config::Endpoint {
+            address: SocketAddr::new(address_of(endpoint)?, endpoint.port),
+            check_port: (check_protocol == Protocol::Tcp).then_some(endpoint.check_port),
+            device: endpoint.device.clone(),
+        })
+    });
+    let (id, key, name) = (target.id.clone(), target.uid.to_string(), target.vm.clone());
+    config::Target { id, key, name, weight: target.weight, mode, endpoint }
+}
+
+fn address_of(endpoint: &Endpoint) -> Option<IpAddr> {
+    let Some(mac) = &endpoint.mac else { return endpoint.addresses.first().copied() };
+    // A missing bridge is reported by its network, and the target shows that it has no address.
+    neighbours::resolve(endpoint.device.as_ref()?, mac, &endpoint.addresses).ok().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn every_option_of_the_spec_reaches_the_proxy() {
+        let spec: LoadBalancerSpec = serde_json::from_value(json!({
+            "listeners": [{"protocol": "tls_passthrough", "port": 1, "trusted_proxies": ["::1"]}],
+            "backends": [{
+                "name": "web", "labels": {"a": "b"}, "port": 80, "algorithm": "consistent_hash",
+                "sticky_cookie": "id", "proxy_protocol": "v2", "slow_start": "1m",
+            }],
+            "routes": [{"host": "a.test", "redirect": {"location": "/b"}}],
+            "deny": [{"source": "192.0.2.7/24", "until": "1970-01-01T00:00:01Z"}],
+        }))
+        .unwrap();
+        let (address, challenges) = (IpAddr::from([127, 0, 0, 1]), BTreeMap::new());
+        let inputs = Inputs { address, targets: &[], certificates: Vec::new(), challenges };
+        let config = serde_json::to_value(build(&spec, inputs).unwrap()).unwrap();
+        let spec = serde_json::to_value(spec).unwrap();
+        assert_eq!(config["protection"], spec["protection"]);
+        for (field, value) in spec["backends"][0].as_object().unwrap() {
+            let is_for_the_planner = ["labels", "port"].contains(&field.as_str());
+            assert!(is_for_the_planner || config["backends"][0][field] == *value, "{field}");
+        }
+        let denied = json!([{"source": "192.0.2.0/24", "until": 1000, "reason": "deny_list"}]);
+        assert_eq!(config["deny"], denied);
+    }
+}

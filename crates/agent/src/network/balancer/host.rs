@@ -1,0 +1,84 @@
+//! One load balancer's process, sockets and firewall table, behind an asynchronous interface.
+
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use novacron_proxy::host::firewall::{self, Firewall};
+use novacron_proxy::host::process::SelfLauncher;
+use novacron_proxy::status::LogQuery;
+use novacron_proxy::{Config, Error, Instance, Status};
+use uuid::Uuid;
+
+/// The user ids of proxies. They follow those of the guests.
+const FIRST_USER: u32 = 0x7800_0000;
+const USER_COUNT: u32 = 1 << 26;
+
+pub(super) struct Proxy {
+    host: Mutex<(Instance, Firewall)>,
+    /// The last status; `None` while the process does not respond.
+    latest: Mutex<Option<Status>>,
+}
+
+/// The result of applying a configuration.
+pub(super) struct Applied {
+    pub status: Status,
+    pub firewall_error: Option<String>,
+}
+
+impl Proxy {
+    pub fn open(directory: &Path, uid: Uuid) -> io::Result<Arc<Self>> {
+        let [.., a, b, c, d] = uid.into_bytes();
+        let user = FIRST_USER + u32::from_be_bytes([a, b, c, d]) % USER_COUNT;
+        let arguments = vec!["proxy".to_owned(), "--user".to_owned(), user.to_string()];
+        let path = directory.join(uid.to_string());
+        let instance = Instance::open(&path, Arc::new(SelfLauncher { arguments }))?;
+        let firewall = Firewall::new(&uid.simple().to_string(), &path);
+        Ok(Arc::new(Self { host: Mutex::new((instance, firewall)), latest: Mutex::default() }))
+    }
+
+    pub fn latest(&self) -> Option<Status> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    async fn with_host<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&mut Instance, &mut Firewall) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let proxy = self.clone();
+        let task = tokio::task::spawn_blocking(move || {
+            let mut host = proxy.host.lock().unwrap_or_else(PoisonError::into_inner);
+            let (instance, firewall) = &mut *host;
+            work(instance, firewall)
+        });
+        task.await.map_err(io::Error::other)
+    }
+
+    pub async fn apply(self: &Arc<Self>, config: Config) -> Result<Applied, Error> {
+        let result = self.with_host(move |instance, table| apply(instance, table, &config)).await?;
+        let status = result.as_ref().ok().map(|applied| applied.status.clone());
+        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = status;
+        result
+    }
+
+    pub async fn status(self: &Arc<Self>, log: LogQuery) -> io::Result<Status> {
+        self.with_host(move |instance, _| instance.status(log)).await?
+    }
+
+    /// Stops the proxy. Its open connections get `timeout` seconds.
+    pub async fn remove(self: &Arc<Self>, timeout: u64) -> io::Result<()> {
+        let work = move |instance: &mut Instance, table: &mut Firewall| {
+            table.remove()?;
+            instance.remove(timeout)
+        };
+        self.with_host(work).await?
+    }
+}
+
+fn apply(instance: &mut Instance, table: &mut Firewall, config: &Config) -> Result<Applied, Error> {
+    instance.apply(config)?;
+    let status = instance.status(LogQuery::default())?;
+    let cookies = firewall::enable_syn_cookies().map_err(|it| format!("SYN cookies are off: {it}"));
+    let blocked = table.apply(config, &status.bans).map_err(|error| error.to_string());
+    Ok(Applied { status, firewall_error: blocked.and(cookies).err() })
+}

@@ -1,0 +1,110 @@
+//! Runs the proxies of the load balancers that are placed on this node, and removes the others.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use novacron_model::{LoadBalancer, Object};
+use novacron_proxy::acme::Directory;
+use novacron_store::{Key, object};
+use uuid::Uuid;
+
+use super::host::Proxy;
+use super::runner::Runner;
+use super::{Changes, assigned};
+use crate::node::Node;
+
+/// How often a proxy is observed, and so how soon a dead one is restarted.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The node's settings for load balancers.
+#[derive(Debug, Clone)]
+pub struct ProxySettings {
+    /// Has one directory per load balancer, named by its uid.
+    pub directory: PathBuf,
+    pub acme: Option<Directory>,
+}
+
+/// The proxies of this node by uid, for metrics and live traffic.
+#[derive(Default)]
+pub(crate) struct Proxies(Mutex<BTreeMap<Uuid, Arc<Proxy>>>);
+
+impl Proxies {
+    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Uuid, Arc<Proxy>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) async fn run(node: Arc<Node>, settings: ProxySettings) {
+    let mut changes = Changes::new(&node);
+    let mut runners = BTreeMap::new();
+    let entries = std::fs::read_dir(&settings.directory).into_iter().flatten().flatten();
+    let leftovers: Vec<Uuid> =
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    for uid in leftovers {
+        open(&node, &settings, &mut runners, uid);
+    }
+    loop {
+        let delay = Box::pin(reconcile_all(&node, &settings, &mut runners)).await;
+        if !changes.wait(&node, delay).await {
+            return;
+        }
+    }
+}
+
+fn open(node: &Node, settings: &ProxySettings, runners: &mut BTreeMap<Uuid, Runner>, uid: Uuid) {
+    if runners.contains_key(&uid) {
+        return;
+    }
+    match Proxy::open(&settings.directory, uid) {
+        Ok(proxy) => {
+            node.proxies.lock().insert(uid, proxy.clone());
+            runners.insert(uid, Runner::new(proxy, settings.acme.clone()));
+        }
+        Err(error) => tracing::warn!(%uid, %error, "cannot open the directory of a load balancer"),
+    }
+}
+
+/// Returns the time until the next pass.
+async fn reconcile_all(
+    node: &Node,
+    settings: &ProxySettings,
+    runners: &mut BTreeMap<Uuid, Runner>,
+) -> Duration {
+    let state = node.store.snapshot();
+    let mut wanted: Vec<(Key, Object<LoadBalancer>)> = Vec::new();
+    for key in assigned::<LoadBalancer>(node, &state) {
+        match object::by_key(&state, key.as_str()) {
+            Ok(balancer) => wanted.extend(balancer.map(|balancer| (key, balancer))),
+            Err(error) => {
+                // Its proxy must not be mistaken for that of a deleted load balancer.
+                tracing::warn!(%key, %error, "cannot read a load balancer");
+                return super::RETRY_DELAY;
+            }
+        }
+    }
+    // Removals come first, because they free ports.
+    let is_gone = |uid: &&Uuid| wanted.iter().all(|(_, balancer)| balancer.meta.uid != **uid);
+    let gone: Vec<Uuid> = runners.keys().filter(is_gone).copied().collect();
+    for uid in gone {
+        match runners[&uid].remove().await {
+            Ok(()) => {
+                runners.remove(&uid);
+                node.proxies.lock().remove(&uid);
+            }
+            Err(error) => tracing::warn!(%uid, %error, "cannot stop a load balancer"),
+        }
+    }
+    let is_idle = runners.is_empty() && wanted.is_empty();
+    let mut delay = if is_idle { node.config.timing.relist } else { POLL_INTERVAL };
+    for (key, balancer) in &wanted {
+        open(node, settings, runners, balancer.meta.uid);
+        let Some(runner) = runners.get_mut(&balancer.meta.uid) else { continue };
+        match runner.reconcile(node, &state, key, balancer).await {
+            Ok(next) => delay = delay.min(next),
+            Err(error) => tracing::debug!(%key, %error, "cannot reconcile a load balancer"),
+        }
+    }
+    delay
+}

@@ -1,0 +1,165 @@
+//! The live traffic and the metrics of this node's load balancers.
+
+use novacron_model::monitoring::collect::{Scrape, float};
+use novacron_model::network::balancer::TargetState;
+use novacron_model::network::balancer::traffic::{
+    AccessLogEntry, BlockedSource, TargetTraffic, Traffic, TrafficQuery,
+};
+use novacron_model::{Error, LoadBalancer, Object, ProjectName, Result, Time, key};
+use novacron_proxy::Status;
+use novacron_proxy::config::Blocked;
+use novacron_proxy::status::{Counters, DURATION_BUCKETS, LogEntry, LogQuery};
+use novacron_store::object;
+
+use super::config::DENY_LIST;
+use crate::AgentHandle;
+
+impl AgentHandle {
+    /// The live traffic of a load balancer on this node.
+    pub async fn traffic(
+        &self,
+        balancer: &Object<LoadBalancer>,
+        query: TrafficQuery,
+    ) -> Result<Traffic> {
+        let unavailable = |reason: &dyn std::fmt::Display| {
+            let name = balancer.name();
+            Error::unavailable(format!("the proxy of load balancer \"{name}\" {reason}"))
+                .hint(format!("see `novacron lb show {name}`"))
+        };
+        let status = if self.node.config.host.simulated {
+            Status::default()
+        } else {
+            let proxy = self.node.proxies.lock().get(&balancer.meta.uid).cloned();
+            let proxy = proxy.ok_or_else(|| unavailable(&"has not started"))?;
+            let limit = usize::try_from(query.log_limit).unwrap_or_default();
+            let status = proxy.status(LogQuery { after: query.log_after, limit }).await;
+            status.map_err(|error| unavailable(&format!("does not respond: {error}")))?
+        };
+        Ok(traffic(balancer, status, self.node.now()))
+    }
+
+    /// Adds the series of the load balancers on this node.
+    pub fn collect_load_balancers(&self, out: &mut Scrape) {
+        let state = self.node.store.snapshot();
+        for balancer in object::indexed::<LoadBalancer>(&state, key::NODE_INDEX, self.node.name()) {
+            let project = balancer.meta.project.as_ref().map_or("", ProjectName::as_str);
+            let labels = [("project", project), ("load_balancer", balancer.name())];
+            let proxy = self.node.proxies.lock().get(&balancer.meta.uid).cloned();
+            let status = proxy.and_then(|proxy| proxy.latest());
+            let is_up = status.is_some() || self.node.config.host.simulated;
+            out.gauge("novacron_lb_up", "Whether the proxy responds.", &labels, f64::from(is_up));
+            collect_targets(out, &labels, &balancer);
+            if let Some(status) = status {
+                let (open, banned) = (status.open_connections, status.bans.len() as u64);
+                out.gauge("novacron_lb_connections", "Open connections.", &labels, float(open));
+                out.gauge("novacron_lb_blocked_sources", "Banned sources.", &labels, float(banned));
+                collect_counters(out, &labels, &status.counters);
+            }
+        }
+    }
+}
+
+fn traffic(balancer: &Object<LoadBalancer>, status: Status, now: Time) -> Traffic {
+    let Status { counters, open_connections, targets, bans, log, .. } = status;
+    let planned = balancer.status.selection.iter().flat_map(|selection| &selection.targets);
+    let targets = planned.filter_map(|target| {
+        let live = targets.iter().find(|it| it.id == target.id)?;
+        let (vm, backend) = (target.vm.clone(), target.backend.to_string());
+        let (active, total, failures) = (live.active, live.total, live.failures);
+        Some(TargetTraffic { vm, backend, active, total, failures })
+    });
+    let denied = balancer.spec.deny.iter().filter(|it| it.until.is_none_or(|until| until > now));
+    let denied = denied.map(|it| BlockedSource {
+        source: it.source.clone(),
+        reason: DENY_LIST.to_owned(),
+        until: it.until,
+    });
+    let banned = bans.into_iter().map(|Blocked { source, until, reason }| BlockedSource {
+        source: source.into(),
+        reason,
+        until: until.map(Time),
+    });
+    Traffic {
+        time: now,
+        open_connections,
+        connections: counters.connections,
+        requests: counters.responses.iter().sum(),
+        errors: counters.responses[4],
+        retries: counters.retries,
+        rejected: counters.rejected.values().sum(),
+        received_bytes: counters.received_bytes,
+        sent_bytes: counters.sent_bytes,
+        targets: targets.collect(),
+        blocked: denied.chain(banned).collect(),
+        log: log.into_iter().map(log_entry).collect(),
+    }
+}
+
+fn log_entry(entry: LogEntry) -> AccessLogEntry {
+    let LogEntry { sequence, client, method, host, path, status, sent_bytes, .. } = entry;
+    let (time, vm, duration_us) = (Time(entry.time), entry.target, entry.duration_micros);
+    AccessLogEntry {
+        sequence,
+        time,
+        client,
+        method,
+        host,
+        path,
+        status,
+        vm,
+        sent_bytes,
+        duration_us,
+    }
+}
+
+type Labels<'a> = [(&'a str, &'a str); 2];
+
+fn with<'a>(labels: &Labels<'a>, name: &'a str, value: &'a str) -> [(&'a str, &'a str); 3] {
+    [labels[0], labels[1], (name, value)]
+}
+
+fn collect_targets(out: &mut Scrape, labels: &Labels<'_>, balancer: &Object<LoadBalancer>) {
+    for backend in &balancer.spec.backends {
+        let labels = with(labels, "backend", backend.name.as_str());
+        let own = balancer.status.targets.iter().filter(|it| it.backend == backend.name);
+        let healthy = own.clone().filter(|it| it.state == TargetState::Healthy).count() as u64;
+        out.gauge("novacron_lb_targets", "Targets.", &labels, float(own.count() as u64));
+        out.gauge("novacron_lb_healthy_targets", "Healthy targets.", &labels, float(healthy));
+    }
+    if let Some(expiry) = balancer.status.current_report().and_then(|it| it.certificate_expiry) {
+        let name = "novacron_lb_certificate_expiry_timestamp_seconds";
+        let seconds = float(expiry.since(Time(0)) / 1000);
+        out.gauge(name, "When the first certificate expires.", labels, seconds);
+    }
+}
+
+fn collect_counters(out: &mut Scrape, labels: &Labels<'_>, counters: &Counters) {
+    const DURATION_HELP: &str = "The time from a request's head to the end of its response.";
+    let requests = counters.responses.iter().sum();
+    for (name, help, value) in [
+        ("novacron_lb_connections_total", "Accepted connections.", counters.connections),
+        ("novacron_lb_retries_total", "Retried requests and connections.", counters.retries),
+        ("novacron_lb_received_bytes_total", "Bytes from clients.", counters.received_bytes),
+        ("novacron_lb_sent_bytes_total", "Bytes to clients.", counters.sent_bytes),
+        ("novacron_lb_request_duration_seconds_count", DURATION_HELP, requests),
+    ] {
+        out.counter(name, help, labels, float(value));
+    }
+    for (code, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counters.responses) {
+        let labels = with(labels, "code", code);
+        out.counter("novacron_lb_requests_total", "Completed requests.", &labels, float(count));
+    }
+    for (reason, count) in &counters.rejected {
+        let (labels, help) = (with(labels, "reason", reason), "Rejections by the protection.");
+        out.counter("novacron_lb_rejected_total", help, &labels, float(*count));
+    }
+    let seconds = float(counters.duration_micros) / 1e6;
+    out.counter("novacron_lb_request_duration_seconds_sum", DURATION_HELP, labels, seconds);
+    let (name, mut cumulative) = ("novacron_lb_request_duration_seconds_bucket", 0);
+    for (bound, count) in DURATION_BUCKETS.into_iter().zip(counters.durations) {
+        cumulative += count;
+        let bound = (float(bound) / 1e6).to_string();
+        out.counter(name, DURATION_HELP, &with(labels, "le", &bound), float(cumulative));
+    }
+    out.counter(name, DURATION_HELP, &with(labels, "le", "+Inf"), float(requests));
+}

@@ -1,0 +1,99 @@
+//! `lb traffic` and `lb logs`: live data from a load balancer's proxy.
+
+use std::time::Duration;
+
+use clap::Args;
+use novacron_model::network::balancer::traffic::{AccessLogEntry, LOG_ENTRIES_MAX, Traffic};
+use serde_json::{Value, json};
+
+use super::NOUN;
+use crate::decode::decode;
+use crate::failure::Result;
+use crate::output;
+use crate::session::{Session, now};
+use crate::table::{Column, detail_view, lines, one_line, seconds, size, text};
+
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
+
+const COLUMNS: &[Column<Traffic>] = &[
+    Column::detail("Connections", |it| {
+        format!("{} open, {} in total", it.open_connections, it.connections)
+    }),
+    Column::detail("Requests", |it| {
+        format!("{}, with {} errors and {} retries", it.requests, it.errors, it.retries)
+    }),
+    Column::detail("Rejected", |it| it.rejected.to_string()),
+    Column::detail("Received", |it| size(novacron_model::Bytes(it.received_bytes))),
+    Column::detail("Sent", |it| size(novacron_model::Bytes(it.sent_bytes))),
+    Column::detail("Targets", |traffic| {
+        lines(traffic.targets.iter().map(|it| {
+            let counts =
+                format!("{} active, {} in total, {} failed", it.active, it.total, it.failures);
+            format!("{} ({}): {counts}", it.vm, it.backend)
+        }))
+    }),
+    Column::detail("Blocked", |traffic| {
+        lines(traffic.blocked.iter().map(|it| {
+            let until = it.until.map(|until| format!(" until {}", seconds(until)));
+            format!("{} ({}){}", it.source, it.reason.replace('_', " "), until.unwrap_or_default())
+        }))
+    }),
+];
+
+async fn fetch(session: &Session, name: &str, after: u64, limit: u64) -> Result<Value> {
+    let path = NOUN.path(&session.project, name);
+    session.client.get(&format!("{path}/traffic?log_after={after}&log_limit={limit}")).await
+}
+
+pub(super) async fn show(session: &Session, name: &str) -> Result<()> {
+    let response = fetch(session, name, 0, 0).await?;
+    session.print(&response, |traffic: &Traffic| detail_view(COLUMNS, traffic, now()))
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct AccessLogArgs {
+    /// Name of the load balancer
+    #[arg(value_name = "LB")]
+    name: String,
+    /// Keep printing new entries
+    #[arg(short, long)]
+    follow: bool,
+    /// Number of recent entries to print
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=LOG_ENTRIES_MAX))]
+    tail: u64,
+}
+
+impl AccessLogArgs {
+    pub(super) async fn run(self, session: &Session) -> Result<()> {
+        let (mut after, mut limit) = (0, self.tail);
+        loop {
+            let traffic: Traffic = decode(&fetch(session, &self.name, after, limit).await?)?;
+            for entry in &traffic.log {
+                if after > 0 && entry.sequence > after + 1 {
+                    output::note(format!("{} entries were skipped", entry.sequence - after - 1));
+                }
+                after = entry.sequence;
+                output::streamed(session.format, &json!(entry), || format_entry(entry))?;
+            }
+            if !self.follow {
+                return Ok(());
+            }
+            limit = LOG_ENTRIES_MAX;
+            tokio::time::sleep(FOLLOW_INTERVAL).await;
+        }
+    }
+}
+
+fn format_entry(entry: &AccessLogEntry) -> String {
+    let AccessLogEntry { client, method, host, path, sent_bytes, duration_us, .. } = entry;
+    let status = text(&Some(entry.status).filter(|status| *status != 0));
+    one_line(&format!(
+        "{} {client} {method} {} {status} {} {sent_bytes} B {}.{} ms",
+        seconds(entry.time),
+        text(&format!("{host}{path}")),
+        text(&entry.vm),
+        duration_us / 1000,
+        duration_us / 100 % 10,
+    ))
+}
