@@ -96,7 +96,7 @@ fn serve_nfs(host: &mut TestHost) {
         "PATH={root}/usr/sbin:$PATH
         export LD_LIBRARY_PATH={root}/lib/x86_64-linux-gnu:{root}/usr/lib/x86_64-linux-gnu
         mkdir -p /srv/nfs /var/lib/nfs/v4recovery
-        touch /var/lib/nfs/etab /var/lib/nfs/rmtab
+        touch /etc/exports /var/lib/nfs/etab /var/lib/nfs/rmtab
         mount -t tmpfs tmpfs /srv/nfs
         mount -t nfsd nfsd /proc/fs/nfsd
         echo 10 > /proc/fs/nfsd/nfsv4gracetime
@@ -149,7 +149,7 @@ fn a_vm_fails_over_on_nfs_when_the_locks_of_a_dead_host_expire() {
                     jq -e '.status | .placement.node == \"host1\" and .state == \"running\"'
             }
             until runs_here > /dev/null; do [ $SECONDS -lt 400 ]; sleep 2; done
-            novacron events",
+            novacron -o json events",
         )
         .unwrap();
     println!("the VM ran again {:.0?} after the power cut", cut.elapsed());
