@@ -1,0 +1,158 @@
+//! Parses queries within limits, and rejects what the engine cannot evaluate.
+
+use promql_parser::parser::value::ValueType as ParsedType;
+use promql_parser::parser::{self, Expr};
+
+use super::grid::Grid;
+use super::{ValueType, aggregate, functions, range_functions, selector};
+use crate::{Error, Matcher, Result};
+
+const LENGTH_MAX: usize = 16 << 10;
+/// Parsing and evaluation recurse once per operator, function and parenthesis.
+const OPERATORS_MAX: usize = 200;
+const REGEXES_MAX: usize = 32;
+
+/// Checks the syntax, types and functions of a query.
+pub fn check(query: &str) -> Result<ValueType> {
+    let expression = parse(query)?;
+    selector::collect(&expression, Grid::new(0, 0, 1)?, &mut Vec::new())?;
+    Ok(value_type(&expression))
+}
+
+/// Parses a series selector such as `up{node="n1"}`.
+pub fn parse_selector(text: &str) -> Result<Vec<Matcher>> {
+    match parse(text)? {
+        Expr::VectorSelector(selector) => Ok(selector::matchers(&selector)),
+        _ => Err(Error::Invalid("expected a series selector such as up{node=\"n1\"}".to_owned())),
+    }
+}
+
+pub fn parse(query: &str) -> Result<Expr> {
+    check_size(query)?;
+    // The parser panics on some numbers that are too large for a duration.
+    let parsed = std::panic::catch_unwind(|| parser::parse(query));
+    let parsed = parsed.unwrap_or_else(|_| Err("a number is out of range".to_owned()));
+    let expression = parsed.map_err(|message| Error::Invalid(format!("parse error: {message}")))?;
+    check_supported(&expression)?;
+    Ok(expression)
+}
+
+pub fn value_type(expression: &Expr) -> ValueType {
+    match expression.value_type() {
+        ParsedType::Scalar => ValueType::Scalar,
+        ParsedType::Vector => ValueType::Vector,
+        ParsedType::Matrix => ValueType::Matrix,
+        ParsedType::String => ValueType::String,
+    }
+}
+
+pub fn without_parentheses(mut expression: &Expr) -> &Expr {
+    while let Expr::Paren(inner) = expression {
+        expression = &inner.expr;
+    }
+    expression
+}
+
+pub fn string_literal(expression: &Expr) -> Option<&str> {
+    match without_parentheses(expression) {
+        Expr::StringLiteral(literal) => Some(&literal.val),
+        _ => None,
+    }
+}
+
+pub fn children(expression: &Expr) -> Vec<&Expr> {
+    match expression {
+        Expr::Aggregate(it) => it.param.as_deref().into_iter().chain([&*it.expr]).collect(),
+        Expr::Unary(it) => vec![&it.expr],
+        Expr::Binary(it) => vec![&it.lhs, &it.rhs],
+        Expr::Paren(it) => vec![&it.expr],
+        Expr::Subquery(it) => vec![&it.expr],
+        Expr::Call(it) => it.args.args.iter().map(|argument| &**argument).collect(),
+        Expr::NumberLiteral(_)
+        | Expr::StringLiteral(_)
+        | Expr::VectorSelector(_)
+        | Expr::MatrixSelector(_)
+        | Expr::Extension(_) => Vec::new(),
+    }
+}
+
+fn check_size(query: &str) -> Result<()> {
+    let too_many = |limit: usize, what: &str| {
+        Err(Error::Invalid(format!("the query has more than {limit} {what}")))
+    };
+    if query.len() > LENGTH_MAX {
+        return too_many(LENGTH_MAX, "bytes");
+    }
+    let code = without_strings_and_comments(query).to_ascii_lowercase();
+    let words = code.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    // A number may directly precede an operator, as in `1or`.
+    let is_operator = |word: &&str| ["and", "or", "unless"].iter().any(|it| word.ends_with(it));
+    let symbols = code.matches(['(', '[', '+', '-', '*', '/', '%', '^', '<', '>']).count();
+    let others: usize = ["==", "!=", "atan2"].iter().map(|it| code.matches(it).count()).sum();
+    if symbols + others + words.filter(is_operator).count() > OPERATORS_MAX {
+        return too_many(OPERATORS_MAX, "operators and parentheses");
+    }
+    if code.matches('~').count() > REGEXES_MAX {
+        return too_many(REGEXES_MAX, "regular expressions");
+    }
+    Ok(())
+}
+
+fn without_strings_and_comments(query: &str) -> String {
+    let (mut letters, mut code) = (query.chars(), String::new());
+    while let Some(letter) = letters.next() {
+        let end = match letter {
+            '"' | '\'' | '`' => letter,
+            '#' => '\n',
+            _ => {
+                code.push(letter);
+                continue;
+            }
+        };
+        while let Some(inner) = letters.next() {
+            if inner == end || (end == '\n' && inner == '\r') {
+                break;
+            }
+            if inner == '\\' && matches!(end, '"' | '\'') {
+                letters.next();
+            }
+        }
+        code.push(' ');
+    }
+    code
+}
+
+fn check_supported(expression: &Expr) -> Result<()> {
+    let unsupported = |what: String| Err(Error::Unsupported(what));
+    match expression {
+        Expr::Call(call) => {
+            let name = call.func.name;
+            if range_functions::find(name).is_none() && !functions::exists(name) {
+                return unsupported(format!("function {name}()"));
+            }
+            // The parser lets some scalars pass as vectors.
+            let mut arguments = call.args.args.iter().zip(&call.func.arg_types);
+            if let Some((_, wanted)) = arguments.find(|(given, it)| given.value_type() != **it) {
+                return Err(Error::Invalid(format!(
+                    "{name}() expects an argument of type {wanted}"
+                )));
+            }
+        }
+        Expr::Aggregate(it) if !aggregate::exists(it.op) => {
+            return unsupported(format!("aggregation {}", it.op));
+        }
+        Expr::Binary(binary) => {
+            let fill = binary.modifier.as_ref().map(|modifier| &modifier.fill_values);
+            if fill.is_some_and(|fill| fill.lhs.or(fill.rhs).is_some()) {
+                return unsupported("the fill modifier".to_owned());
+            }
+        }
+        Expr::VectorSelector(vs) | Expr::MatrixSelector(parser::MatrixSelector { vs, .. })
+            if !vs.matchers.or_matchers.is_empty() =>
+        {
+            return unsupported("`or` within a selector".to_owned());
+        }
+        _ => {}
+    }
+    children(expression).into_iter().try_for_each(check_supported)
+}
