@@ -1,3 +1,4 @@
 //! Metrics, events and the audit log.
 
 pub(crate) mod metrics;
+mod series;

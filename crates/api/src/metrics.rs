@@ -63,15 +63,9 @@ pub async fn show(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     let missing = || Error::unavailable("another recorder collects this process's metrics");
     let handle = RECORDER.get().and_then(Option::as_ref).ok_or_else(missing)?;
-    metrics::gauge!("novacron_store_revision").set(as_float(call.api.store.snapshot().revision()));
     let media = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     let resources = resources::render(&call.api).await;
     Ok((media, handle.render() + &resources).into_response())
-}
-
-#[expect(clippy::cast_precision_loss, reason = "gauges are floats; 2^53 revisions are far off")]
-fn as_float(revision: u64) -> f64 {
-    revision as f64
 }
 
 /// Counts and times a request, and logs it without its query, which may hold a ticket.

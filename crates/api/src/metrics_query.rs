@@ -34,7 +34,23 @@ pub struct QueryParams<'a> {
 pub async fn run(api: &Api, caller: &Caller, params: &QueryParams<'_>) -> ApiResult<QueryResult> {
     let projects = visible_projects(api, caller, params.project)?;
     let query = parse(params, entropy::now())?.in_projects(projects);
-    Ok(api.config.metrics.query(query).await?)
+    Ok(hide_nodes(api, caller, api.config.metrics.query(query).await?))
+}
+
+/// Tells a caller who may not list nodes that the result is partial, without naming them.
+pub(crate) fn hide_nodes(api: &Api, caller: &Caller, mut result: QueryResult) -> QueryResult {
+    let permissions = authz::caller_permissions(&api.store.snapshot(), caller);
+    let sees_nodes = permissions.is_none_or(|granted| {
+        Permission::find("node", "read")
+            .is_some_and(|it| granted.in_scope(AccessScope::System).has(it))
+    });
+    if result.is_partial() && !sees_nodes {
+        for node in std::mem::take(&mut result.missing_nodes) {
+            result.warnings.retain(|warning| !warning.contains(&format!("\"{node}\"")));
+        }
+        result.warnings.push("the result may be partial: a node did not respond".to_owned());
+    }
+    result
 }
 
 /// The series that a caller may read, narrowed to `project` if one is named.

@@ -123,7 +123,8 @@ impl Form {
         let (start, end) = (time("start", 0)?, time("end", TIME_MAX)?);
         let api = &self.call.api;
         let projects = visible_projects(api, &self.call.caller, self.text("project"))?;
-        Ok(api.config.metrics.series(selectors, start, end, projects).await?)
+        let found = api.config.metrics.series(selectors, start, end, projects).await?;
+        Ok(metrics_query::hide_nodes(api, &self.call.caller, found))
     }
 
     fn list(&self, items: BTreeSet<&str>, warnings: &[String]) -> Reply {

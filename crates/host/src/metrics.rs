@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use novacron_model::monitoring::details::HostDetails;
 use novacron_model::monitoring::metrics::{Counters, DiskCounters, NetworkCounters};
 use novacron_model::units::Bytes;
 
@@ -16,6 +17,11 @@ const SECTOR: u64 = 512;
 /// A source of host-wide usage counters: this host or a simulated one.
 pub trait Load: Send + Sync + 'static {
     fn totals(&self) -> Counters;
+
+    /// Steal time, load and pressure; unknown by default.
+    fn details(&self) -> HostDetails {
+        HostDetails::default()
+    }
 }
 
 /// This machine.
@@ -36,6 +42,24 @@ impl Load for HostLoad {
             ),
         }
     }
+
+    fn details(&self) -> HostDetails {
+        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+        let pressure =
+            |resource| Some((resource, stalled(&read(&format!("/proc/pressure/{resource}")))?));
+        let steal = read("/proc/stat").split_whitespace().nth(8).and_then(|it| it.parse().ok());
+        HostDetails {
+            steal: steal.map(ticks),
+            load: read("/proc/loadavg").split(' ').next().and_then(|load| load.parse().ok()),
+            pressure: ["cpu", "memory", "io"].into_iter().filter_map(pressure).collect(),
+        }
+    }
+}
+
+/// Parses the first line of a pressure file: `some avg10=0.00 … total=MICROSECONDS`.
+fn stalled(pressure: &str) -> Option<Duration> {
+    let (_, total) = pressure.lines().next()?.strip_prefix("some ")?.split_once("total=")?;
+    total.parse().ok().map(Duration::from_micros)
 }
 
 /// Converts the clock ticks in which `/proc` counts CPU time.

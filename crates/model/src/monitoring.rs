@@ -7,6 +7,7 @@ pub mod audit;
 pub mod chain;
 pub mod collect;
 pub mod dashboard;
+pub mod details;
 pub mod event;
 pub mod history;
 pub mod metrics;

@@ -2,11 +2,11 @@
 //! defaults.
 
 mod alerts;
+mod metrics;
 mod values;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use novacron_api::RateLimits;
@@ -18,6 +18,7 @@ use novacron_storage::catalogue::Catalogue;
 use serde::{Deserialize, Serialize};
 
 pub use alerts::{Alerts, Tracing};
+pub use metrics::Metrics;
 
 /// The documented defaults, as `novacron config show --defaults` prints them.
 pub const DEFAULTS: &str = include_str!("defaults.toml");
@@ -177,27 +178,6 @@ impl Default for Backup {
 
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Metrics {
-    /// Metrics sampling interval in seconds.
-    #[serde(deserialize_with = "values::seconds")]
-    pub interval: u64,
-    pub metrics_vms: usize,
-}
-
-impl Metrics {
-    pub fn sample_interval(&self) -> Duration {
-        Duration::from_secs(self.interval)
-    }
-}
-
-impl Default for Metrics {
-    fn default() -> Self {
-        Self { interval: 5, metrics_vms: 1000 }
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields, default)]
 pub struct History {
     #[serde(deserialize_with = "values::days")]
     pub keep_days: u64,
@@ -277,12 +257,15 @@ impl Config {
         if !(1..=15).contains(&config.metrics.interval) {
             bail!("[metrics] interval must be a number of seconds from 1 to 15");
         }
+        config.metrics.check()?;
         Ok(config)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

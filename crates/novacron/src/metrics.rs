@@ -1,11 +1,32 @@
-//! The metrics of this node: the sources that are scraped, and the query interface.
+//! The metrics of this node: the sources that are scraped, the store, and the query interface.
+//!
+//! ```text
+//!  sources ─▶ scrape ─▶ local store ─▶ remote_write ─▶ an external server
+//!                            ▲                               ▲
+//!  API, alerts ─▶ query ─────┴─ peers: the other stores      └─ external, if it is configured
+//! ```
 
+mod cluster_series;
+mod external;
+mod local;
+mod peers;
+mod query;
+mod remote_write;
+mod scrape;
+
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use anyhow::Result;
 use novacron_model::monitoring::collect::MetricSource;
-use novacron_model::monitoring::query::{MetricsQuery, NoMetrics};
+use novacron_model::monitoring::query::MetricsQuery;
 
+use crate::config::Config;
 use crate::server::Role;
+use local::LocalStore;
+use query::ClusterQuery;
+pub use remote_write::service as remote_write_service;
+pub use scrape::service as scrape_service;
 
 /// Whether this node is the leader now.
 pub type LeaderFlag = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -13,13 +34,14 @@ pub type LeaderFlag = Arc<dyn Fn() -> bool + Send + Sync>;
 /// What node services need to publish and query metrics.
 pub struct NodeMetrics {
     sources: Mutex<Vec<Arc<dyn MetricSource>>>,
+    local: Arc<LocalStore>,
     query: Arc<dyn MetricsQuery>,
     is_leader: LeaderFlag,
 }
 
-#[allow(dead_code)]
 impl NodeMetrics {
-    pub fn open(role: &Role) -> Arc<Self> {
+    pub fn open(config: &Config, data: &Path, role: &Role) -> Result<Arc<Self>> {
+        novacron_api::metrics::install();
         let is_leader: LeaderFlag = match role {
             Role::Replica { store, .. } => {
                 let (leader, number) = (store.leader(), store.number());
@@ -27,7 +49,9 @@ impl NodeMetrics {
             }
             Role::Worker { .. } => Arc::new(|| false),
         };
-        Arc::new(Self { sources: Mutex::default(), query: Arc::new(NoMetrics), is_leader })
+        let local = LocalStore::new(data, &config.metrics);
+        let query = Arc::new(ClusterQuery::new(local.clone(), &config.metrics, role)?);
+        Ok(Arc::new(Self { sources: Mutex::default(), local, query, is_leader }))
     }
 
     /// Adds a source to every later scrape.
@@ -43,5 +67,18 @@ impl NodeMetrics {
     /// For sources whose series only the leader publishes.
     pub fn leader_flag(&self) -> LeaderFlag {
         self.is_leader.clone()
+    }
+
+    fn sources(&self) -> Vec<Arc<dyn MetricSource>> {
+        self.sources.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// The name of this node in the labels of its series.
+fn node_name(node: &crate::server::Node) -> String {
+    match (node.agents.first(), &node.role) {
+        (Some(agent), _) => agent.node().to_owned(),
+        (None, Role::Replica { member, .. }) => member.name.to_string(),
+        (None, Role::Worker { .. }) => String::new(),
     }
 }

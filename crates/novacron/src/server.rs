@@ -143,7 +143,7 @@ impl Node {
         state::restore::finish(data.path())?;
         let role = Role::open(args, &config, &data).await?;
         novacron_trace::recorder::set_node(role.agent_deps().node.as_str());
-        let metrics = NodeMetrics::open(&role);
+        let metrics = NodeMetrics::open(&config, data.path(), &role)?;
         Ok(Self {
             metrics,
             config,

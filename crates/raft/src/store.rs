@@ -339,6 +339,12 @@ impl RaftStore {
         metrics.borrow().membership_config.membership().voter_ids().collect()
     }
 
+    /// The indices of the last log entry and of the last applied one.
+    pub fn log_indices(&self) -> (u64, u64) {
+        let metrics = self.raft.metrics().borrow().clone();
+        (metrics.last_log_index.unwrap_or(0), metrics.last_applied.map_or(0, |id| id.index))
+    }
+
     /// The current Raft term, which increases with every election.
     pub fn term(&self) -> u64 {
         self.raft.metrics().borrow().current_term

@@ -177,6 +177,10 @@ mod tests {
 
     use super::*;
 
+    fn step() -> impl Strategy<Value = i64> {
+        prop_oneof![Just(15_000), 1_i64..1 << 40]
+    }
+
     fn value() -> impl Strategy<Value = f64> {
         prop_oneof![
             20 => (-100_000_i32..100_000).prop_map(|hundredths| f64::from(hundredths) / 100.0),
@@ -190,7 +194,7 @@ mod tests {
         #[test]
         fn compression_is_lossless(
             start in -1_000_000_i64..2_000_000_000_000,
-            steps in prop::collection::vec((prop_oneof![Just(15_000), 1_i64..1 << 40], value()), 0..60),
+            steps in prop::collection::vec((step(), value()), 0..60),
         ) {
             let mut time = start;
             let samples = steps.iter().map(|(step, value)| {

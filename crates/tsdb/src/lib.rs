@@ -1,13 +1,14 @@
 //! An embedded time-series store with a `PromQL` engine.
 //!
 //! ```text
-//!  scrape ─▶ Store ─▶ write-ahead log, head ─▶ raw blocks ─▶ 5-minute blocks ─▶ hourly blocks
+//!  scrape ─▶ Store ─▶ log, head ─▶ raw blocks ─▶ 5-minute blocks ─▶ hourly blocks
 //!              │
 //!              └─ select ─▶ compressed series, from any number of stores ─▶ promql::Plan::evaluate
 //! ```
 //!
 //! The crate has no clock and no network: callers pass the time, and carry [`Selected`] between
-//! nodes. Times are milliseconds since the Unix epoch. `docs/metrics-format.md` describes the files.
+//! nodes. Times are milliseconds since the Unix epoch. The files are described in
+//! `docs/metrics-format.md`.
 
 mod cast;
 mod chunk;

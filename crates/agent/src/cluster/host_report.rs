@@ -133,6 +133,7 @@ async fn report_pool(
     queries: &mut UsageQueries,
 ) -> Result<()> {
     let usage = usage(node, pool, queries).await;
+    node.metrics.set_pool_usage(pool.meta.uid, usage.as_ref().ok().cloned());
     let old = pool.status.on(node.name());
     let usage = usage.unwrap_or_else(|error| PoolUsage {
         error: Some(error.message),

@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use novacron_driver::Handle;
-use novacron_model::Time;
 use novacron_model::monitoring::metrics::{Counters, MetricHistory, MetricSample, Reading, TREND};
+use novacron_model::storage::pool::PoolUsage;
+use novacron_model::{Object, Pool, Time};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use uuid::Uuid;
 
@@ -32,6 +33,9 @@ const HOST: Uuid = Uuid::nil();
 #[derive(Default)]
 pub(crate) struct MetricsCollector {
     subjects: Mutex<HashMap<Uuid, Subject>>,
+    /// The latest usage of each pool, by uid; `None` if it is not usable. The store has only
+    /// changes of more than 1 %.
+    pools: Mutex<HashMap<Uuid, Option<PoolUsage>>>,
 }
 
 /// A guest, or the node.
@@ -90,7 +94,22 @@ impl MetricsCollector {
         }
     }
 
-    fn guests(&self) -> Vec<Handle> {
+    pub fn set_pool_usage(&self, uid: Uuid, usage: Option<PoolUsage>) {
+        self.pools.lock().unwrap_or_else(PoisonError::into_inner).insert(uid, usage);
+    }
+
+    /// The usage of those of `all` pools that were measured. Other pools are forgotten.
+    pub fn pool_usage<'a>(
+        &self,
+        all: &'a [Object<Pool>],
+    ) -> Vec<(&'a Object<Pool>, Option<PoolUsage>)> {
+        let mut known = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        known.retain(|uid, _| all.iter().any(|pool| pool.meta.uid == *uid));
+        all.iter().filter_map(|pool| Some((pool, known.get(&pool.meta.uid)?.clone()))).collect()
+    }
+
+    /// The processes of all running guests.
+    pub fn guests(&self) -> Vec<Handle> {
         self.lock().values().filter_map(|subject| subject.handle.clone()).collect()
     }
 

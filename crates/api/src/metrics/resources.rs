@@ -13,6 +13,8 @@ use novacron_store::object;
 use crate::resource_metrics::{size_of_node, size_of_vm};
 use crate::state::Api;
 
+const REVISION: &str = "novacron_store_revision";
+
 /// One metric of VMs and of nodes.
 struct Metric {
     /// The suffix after `novacron_vm_` or `novacron_node_`.
@@ -70,6 +72,8 @@ const METRICS: [Metric; 10] = [
 /// Renders the metrics of running nodes and VMs.
 pub async fn render(api: &Api) -> String {
     let mut text = String::new();
+    head(&mut text, REVISION, "gauge", "The revision of the state.");
+    let _ = writeln!(text, "{REVISION} {}", api.store.snapshot().revision());
     write_all(&mut text, "novacron_node_", &nodes(api).await);
     let mut vms = vms(api).await;
     let included = vms.len().min(api.config.metrics_vms);
@@ -88,7 +92,7 @@ pub async fn render(api: &Api) -> String {
 fn write_scrape(text: &mut String, scrape: &Scrape, vms: Option<&BTreeSet<&str>>) {
     for (name, family) in &scrape.families {
         let suffix = name.strip_prefix("novacron_vm_").or(name.strip_prefix("novacron_node_"));
-        if METRICS.iter().any(|metric| Some(metric.name) == suffix) {
+        if *name == REVISION || METRICS.iter().any(|metric| Some(metric.name) == suffix) {
             continue;
         }
         head(text, name, family.metric_type.name(), family.help);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_model::compute::vm::GuestAgent;
+use novacron_model::monitoring::details::GuestDetails;
 use novacron_model::monitoring::metrics::Counters;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::IoLimits;
@@ -180,6 +181,18 @@ pub trait Metrics: Send + Sync {
     /// Returns counters since the guest's process started, or `None` once it has exited. Returns
     /// quickly: values that the hypervisor does not report in time are omitted.
     async fn totals(&self, handle: &Handle) -> Result<Option<Counters>>;
+
+    /// Measures guests and their devices for the metrics store. Guests that have exited are
+    /// omitted. By default, only their totals are known.
+    async fn details(&self, handles: &[Handle]) -> Vec<(Uuid, GuestDetails)> {
+        let mut all = Vec::new();
+        for handle in handles {
+            if let Ok(Some(totals)) = self.totals(handle).await {
+                all.push((handle.uid, GuestDetails { totals, ..GuestDetails::default() }));
+            }
+        }
+        all
+    }
 }
 
 /// The `affinity` capability: pins guest memory and CPUs to host resources. `ensure` applies the

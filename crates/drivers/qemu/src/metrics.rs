@@ -4,15 +4,20 @@
 //! Memory is that of the whole process: all guest pages ever touched, plus QEMU's overhead. Network
 //! metrics are absent because QEMU does not count traffic on user networks.
 
+mod details;
+
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::StreamExt;
 use novacron_model::Result;
+use novacron_model::monitoring::details::GuestDetails;
 use novacron_model::monitoring::metrics::{Counters, DiskCounters};
 use novacron_model::units::Bytes;
 use serde_json::Value;
+use uuid::Uuid;
 
 use super::QemuHypervisor;
 use super::guest::Guest;
@@ -21,6 +26,8 @@ use novacron_host::metrics::ticks;
 
 /// QEMU responds within a millisecond, unless its disks hang.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of guests measured at once.
+const CONCURRENCY: usize = 64;
 
 #[async_trait]
 impl Metrics for QemuHypervisor {
@@ -35,6 +42,24 @@ impl Metrics for QemuHypervisor {
         }
         let totals = Counters { cpu: cpu(&stat), memory: memory(&statm), disk, network: None };
         Ok(Some(totals))
+    }
+
+    async fn details(&self, handles: &[Handle]) -> Vec<(Uuid, GuestDetails)> {
+        if handles.is_empty() {
+            return Vec::new();
+        }
+        let data_dir = self.shared.config.data_dir.clone();
+        let taps = tokio::task::spawn_blocking(move || details::Taps::read(&data_dir)).await;
+        let taps = &taps.unwrap_or_default();
+        let mut measurements = Vec::new();
+        for handle in handles {
+            if let Ok(Some(guest)) = self.shared.live(handle) {
+                let uid = handle.uid;
+                measurements.push(async move { Some((uid, guest.details(taps).await?)) });
+            }
+        }
+        let measured = futures::stream::iter(measurements).buffer_unordered(CONCURRENCY);
+        measured.collect::<Vec<_>>().await.into_iter().flatten().collect()
     }
 }
 
@@ -75,15 +100,25 @@ fn memory(statm: &str) -> Option<Bytes> {
 /// Sums the statistics of all devices in a `query-blockstats` response.
 fn disks(response: &Value) -> Option<DiskCounters> {
     let sum = response.as_array()?.iter().fold(DiskCounters::default(), |sum, device| {
-        let count = |name: &str| device["stats"][name].as_u64().unwrap_or(0);
+        let disk = disk_counters(device);
         DiskCounters {
-            read: sum.read + count("rd_bytes"),
-            written: sum.written + count("wr_bytes"),
-            reads: sum.reads + count("rd_operations"),
-            writes: sum.writes + count("wr_operations"),
+            read: sum.read + disk.read,
+            written: sum.written + disk.written,
+            reads: sum.reads + disk.reads,
+            writes: sum.writes + disk.writes,
         }
     });
     Some(sum)
+}
+
+fn disk_counters(device: &Value) -> DiskCounters {
+    let count = |name: &str| device["stats"][name].as_u64().unwrap_or(0);
+    DiskCounters {
+        read: count("rd_bytes"),
+        written: count("wr_bytes"),
+        reads: count("rd_operations"),
+        writes: count("wr_operations"),
+    }
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ pub fn parse_selector(text: &str) -> Result<Vec<Matcher>> {
 }
 
 pub fn parse(query: &str) -> Result<Expr> {
+    let query = &quote_raw_strings(query);
     check_size(query)?;
     // The parser panics on some numbers that are too large for a duration.
     let parsed = std::panic::catch_unwind(|| parser::parse(query));
@@ -98,28 +99,39 @@ fn check_size(query: &str) -> Result<()> {
     Ok(())
 }
 
-fn without_strings_and_comments(query: &str) -> String {
-    let (mut letters, mut code) = (query.chars(), String::new());
-    while let Some(letter) = letters.next() {
-        let end = match letter {
-            '"' | '\'' | '`' => letter,
-            '#' => '\n',
-            _ => {
-                code.push(letter);
-                continue;
-            }
-        };
-        while let Some(inner) = letters.next() {
-            if inner == end || (end == '\n' && inner == '\r') {
-                break;
-            }
-            if inner == '\\' && matches!(end, '"' | '\'') {
-                letters.next();
+/// Splits a query into strings, comments and single characters of code.
+fn pieces(mut query: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let mut letters = query.chars();
+        let first = letters.next()?;
+        loop {
+            let is_delimiter = matches!(first, '"' | '\'' | '`' | '#');
+            match (first, is_delimiter.then(|| letters.next()).flatten()) {
+                (_, None) | ('#', Some('\n' | '\r')) => break,
+                ('"' | '\'', Some('\\')) => drop(letters.next()),
+                (_, Some(letter)) if letter == first && first != '#' => break,
+                _ => {}
             }
         }
-        code.push(' ');
-    }
-    code
+        let (piece, rest) = query.split_at(query.len() - letters.as_str().len());
+        query = rest;
+        Some(piece)
+    })
+}
+
+fn without_strings_and_comments(query: &str) -> String {
+    pieces(query).map(|it| if it.starts_with(['"', '\'', '`', '#']) { " " } else { it }).collect()
+}
+
+/// The parser reads escape sequences in raw strings, so they become ordinary strings first.
+fn quote_raw_strings(query: &str) -> String {
+    let quote = |piece: &str| match piece.strip_prefix('`').and_then(|it| it.strip_suffix('`')) {
+        Some(raw) => {
+            format!("\"{}\"", raw.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
+        }
+        None => piece.to_owned(),
+    };
+    pieces(query).map(quote).collect()
 }
 
 fn check_supported(expression: &Expr) -> Result<()> {

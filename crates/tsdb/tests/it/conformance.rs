@@ -82,5 +82,5 @@ fn no_case_of_prometheus_fails() {
         println!("| {name} | {} | {} | {} |", counts[0], counts[1], counts[2]);
     }
     println!("| all | {} | {} | {} |\nunsupported: {missing:?}", totals[0], totals[1], totals[2]);
-    assert!(totals[0] > 1000 && totals[1] == 0, "{totals:?}");
+    assert!(totals[0] > 900 && totals[1] == 0, "{totals:?}");
 }

@@ -32,7 +32,7 @@ pub fn run(script: &str) -> Vec<(usize, Verdict)> {
         match command.split_once(' ').unwrap_or((command, "")) {
             ("clear", _) => data.clear(),
             (verb @ ("load" | "load_with_nhcb"), step) => {
-                load(&mut data, verb, duration(step), &body)
+                load(&mut data, verb, duration(step), &body);
             }
             (verb @ ("eval" | "eval_fail"), rest) => {
                 verdicts.push((number, evaluate(&data, rest, verb == "eval_fail", &body)));

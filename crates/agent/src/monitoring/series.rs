@@ -1,0 +1,114 @@
+//! Publishes the labelled series of a node and its pools; [`vm`] adds those of its guests.
+
+mod vm;
+
+use async_trait::async_trait;
+use novacron_model::Pool;
+use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
+use novacron_model::monitoring::metrics::Counters;
+use novacron_store::object;
+
+use crate::AgentHandle;
+use crate::node::Node;
+
+/// The names of the metrics that VMs and nodes share, in the order of [`write_totals`].
+macro_rules! total_names {
+    ($prefix:literal) => {
+        [
+            concat!($prefix, "cpu_seconds_total"),
+            concat!($prefix, "disk_read_bytes_total"),
+            concat!($prefix, "disk_written_bytes_total"),
+            concat!($prefix, "disk_reads_total"),
+            concat!($prefix, "disk_writes_total"),
+            concat!($prefix, "network_received_bytes_total"),
+            concat!($prefix, "network_sent_bytes_total"),
+        ]
+    };
+}
+
+const NODE_TOTALS: [&str; 7] = total_names!("novacron_node_");
+const VM_TOTALS: [&str; 7] = total_names!("novacron_vm_");
+
+/// Writes series that have the same labels. A value of `None` is left out.
+struct Writer<'a> {
+    out: &'a mut Scrape,
+    labels: &'a [(&'a str, &'a str)],
+}
+
+impl Writer<'_> {
+    fn gauge(&mut self, name: &'static str, help: &'static str, value: impl Into<Option<f64>>) {
+        if let Some(value) = value.into() {
+            self.out.gauge(name, help, self.labels, value);
+        }
+    }
+
+    fn counter(&mut self, name: &'static str, help: &'static str, value: impl Into<Option<f64>>) {
+        if let Some(value) = value.into() {
+            self.out.counter(name, help, self.labels, value);
+        }
+    }
+}
+
+/// A duration as a short decimal number of seconds, which compresses well.
+fn seconds(duration: std::time::Duration) -> f64 {
+    float(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)) / 1e6
+}
+
+#[async_trait]
+impl MetricSource for AgentHandle {
+    async fn collect(&self, out: &mut Scrape) {
+        write_node(&self.node, out);
+        write_pools(&self.node, out);
+        vm::write_all(&self.node, out).await;
+    }
+}
+
+fn write_totals(writer: &mut Writer<'_>, names: [&'static str; 7], totals: &Counters) {
+    let Counters { cpu, disk, network, .. } = *totals;
+    let values = [
+        ("CPU time used.", cpu.map(seconds)),
+        ("Bytes read from disks.", disk.map(|disk| float(disk.read))),
+        ("Bytes written to disks.", disk.map(|disk| float(disk.written))),
+        ("Read operations of disks.", disk.map(|disk| float(disk.reads))),
+        ("Write operations of disks.", disk.map(|disk| float(disk.writes))),
+        ("Bytes received.", network.map(|network| float(network.received))),
+        ("Bytes sent.", network.map(|network| float(network.sent))),
+    ];
+    for (name, (help, value)) in names.into_iter().zip(values) {
+        writer.counter(name, help, value);
+    }
+}
+
+fn write_node(node: &Node, out: &mut Scrape) {
+    let (host, totals) = (&node.config.host, node.config.load.totals());
+    let details = node.config.load.details();
+    let labels = [("node", node.name())];
+    let mut writer = Writer { out, labels: &labels };
+    write_totals(&mut writer, NODE_TOTALS, &totals);
+    writer.gauge("novacron_node_cpus", "Number of CPUs.", f64::from(host.cpus));
+    writer.gauge("novacron_node_memory_max_bytes", "Total memory.", float(host.memory.0));
+    let used = totals.memory.map(|used| float(used.0));
+    writer.gauge("novacron_node_memory_bytes", "Host memory in use.", used);
+    writer.gauge("novacron_node_load1", "Load average of the last minute.", details.load);
+    let help = "CPU time taken by the hypervisor that runs this node.";
+    writer.counter("novacron_node_cpu_steal_seconds_total", help, details.steal.map(seconds));
+    for (resource, stalled) in details.pressure {
+        let (labels, help) = ([labels[0], ("resource", resource)], "Time with a stalled task.");
+        out.counter("novacron_node_pressure_seconds_total", help, &labels, seconds(stalled));
+    }
+}
+
+fn write_pools(node: &Node, out: &mut Scrape) {
+    let pools = object::list::<Pool>(&node.store.snapshot(), None);
+    for (pool, usage) in node.metrics.pool_usage(&pools) {
+        let labels = [("pool", pool.name()), ("node", node.name())];
+        let mut writer = Writer { out, labels: &labels };
+        let up = f64::from(u8::from(usage.is_some()));
+        writer.gauge("novacron_pool_up", "Whether the node can use the pool.", up);
+        let Some(usage) = usage else { continue };
+        let (total, free) = (float(usage.total.0), float(usage.free.0));
+        writer.gauge("novacron_pool_capacity_bytes", "Size of the pool's file system.", total);
+        writer.gauge("novacron_pool_used_bytes", "Space that is not free.", total - free);
+        writer.gauge("novacron_pool_free_bytes", "Free space.", free);
+    }
+}

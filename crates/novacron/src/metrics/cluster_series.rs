@@ -1,0 +1,97 @@
+//! The series of a replica's Raft state and, on the leader, of the cluster and its scheduler.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use novacron_model::cluster::node::NodeState;
+use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
+use novacron_model::{Member, Node, Vm};
+use novacron_raft::RaftStore;
+use novacron_store::{Snapshot, Store, object};
+
+use super::LeaderFlag;
+
+pub struct ClusterSeries {
+    pub store: Arc<RaftStore>,
+    pub is_leader: LeaderFlag,
+    pub node: String,
+}
+
+fn flag(holds: bool) -> f64 {
+    f64::from(u8::from(holds))
+}
+
+fn count(count: usize) -> f64 {
+    float(count as u64)
+}
+
+fn is_up(state: NodeState) -> bool {
+    matches!(state, NodeState::Ready | NodeState::Maintenance)
+}
+
+#[async_trait]
+impl MetricSource for ClusterSeries {
+    async fn collect(&self, out: &mut Scrape) {
+        let (state, is_leader) = (self.store.snapshot(), (self.is_leader)());
+        let (last, applied) = self.store.log_indices();
+        let free = self.store.health().free_bytes;
+        for (name, help, value) in [
+            ("novacron_raft_leader", "Whether this node is the leader.", flag(is_leader)),
+            ("novacron_raft_term", "The current term.", float(self.store.term())),
+            ("novacron_raft_last_log_index", "The last log entry.", float(last)),
+            ("novacron_raft_applied_index", "The last applied log entry.", float(applied)),
+            ("novacron_store_revision", "The revision of the state.", float(state.revision())),
+            ("novacron_store_free_bytes", "Free space for the state.", float(free)),
+        ] {
+            out.gauge(name, help, &[("node", &self.node)], value);
+        }
+        if is_leader {
+            self.write_nodes(&state, out).await;
+            write_vms(&state, out);
+        }
+    }
+}
+
+impl ClusterSeries {
+    async fn write_nodes(&self, state: &Snapshot, out: &mut Scrape) {
+        let nodes = object::list::<Node>(state, None);
+        for node in &nodes {
+            let (labels, allocated) = ([("node", node.name())], &node.status.allocated);
+            let up = flag(is_up(node.status.state));
+            out.gauge("novacron_node_up", "Whether the node renews its lease.", &labels, up);
+            let (help, cpus) = ("CPUs reserved by VMs.", float(allocated.cpu.0) / 1000.0);
+            out.gauge("novacron_scheduler_allocated_cpus", help, &labels, cpus);
+            let (help, memory) = ("Memory reserved by VMs.", float(allocated.memory.0));
+            out.gauge("novacron_scheduler_allocated_memory_bytes", help, &labels, memory);
+        }
+        let mut voters = self.store.members().await;
+        voters.retain(|member| member.voter);
+        let reachable = voters.iter().filter(|voter| voter.reachable).count();
+        let tolerance = reachable.saturating_sub(voters.len() / 2 + 1);
+        let members = object::list::<Member>(state, None).len();
+        for (name, help, value) in [
+            ("novacron_cluster_members", "Members of the cluster.", members),
+            ("novacron_cluster_voters", "Voters of the cluster.", voters.len()),
+            ("novacron_cluster_voters_up", "Voters that the leader reaches.", reachable),
+            ("novacron_cluster_failure_tolerance", "Further voters that may fail.", tolerance),
+        ] {
+            out.gauge(name, help, &[], count(value));
+        }
+    }
+}
+
+fn write_vms(state: &Snapshot, out: &mut Scrape) {
+    let (mut counts, mut pending) = (BTreeMap::<(String, String), usize>::new(), 0);
+    for vm in object::list::<Vm>(state, None) {
+        let project = vm.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();
+        let state = format!("{:?}", vm.status.state).to_lowercase();
+        pending += usize::from(state == "pending");
+        *counts.entry((project, state)).or_default() += 1;
+    }
+    for ((project, state), vms) in &counts {
+        let labels = [("project", project.as_str()), ("state", state.as_str())];
+        out.gauge("novacron_vms", "VMs by project and state.", &labels, count(*vms));
+    }
+    out.gauge("novacron_scheduler_pending_vms", "VMs that wait for a node.", &[], count(pending));
+}
