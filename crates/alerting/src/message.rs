@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use novacron_control::monitoring::notify::{ALERTMANAGER_INTERVAL, Notification};
 use novacron_model::monitoring::alert::AlertState;
-use novacron_model::{Alert, Object, Seconds, Time};
+use novacron_model::{Alert, Object, ProjectName, Seconds, Time};
 use serde_json::{Value, json};
 
 use crate::delivery::Target;
@@ -23,7 +23,8 @@ fn status(firing: bool) -> &'static str {
 }
 
 fn link(target: &Target<'_>) -> String {
-    target.console_url.map(|url| format!("{url}/alerts")).unwrap_or_default()
+    let project = target.route.meta.project.as_ref().map_or("", ProjectName::as_str);
+    target.console_url.map(|url| format!("{url}/p/{project}/alerts")).unwrap_or_default()
 }
 
 /// `[FIRING:2] node-down`

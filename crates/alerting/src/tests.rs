@@ -146,7 +146,8 @@ async fn mail_and_alertmanager_receive_the_alert() {
         "to": ["ops@example.org"], "from": "nova@example.org", "group_by": ["vm"],
     });
     fixture.create::<AlertRoute>("mail", &mail);
-    let spec = json!({"scope": "cluster", "receiver": "alertmanager", "url": manager.url, "password": "t"});
+    let mut spec = route(&manager.url);
+    (spec["receiver"], spec["password"]) = (json!("alertmanager"), json!("t"));
     fixture.create::<AlertRoute>("manager", &spec);
     let _leader = fixture.lead();
     let dialogue = server.text().await;

@@ -232,8 +232,8 @@ fn advance(
     let has_passed = |since: Time, duration| now < since || now >= since.plus(duration);
     let fires = old.fired.is_none() && has_passed(alert.meta.created, rule.spec.pending);
     if fires || (summary != old.summary && has_passed(old.updated, SUMMARY_INTERVAL)) {
-        let fired = old.fired.or(fires.then_some(now));
-        let evaluation = AlertEvaluation { summary, updated: now, fired, ..old.clone() };
+        let since = old.fired.or(fires.then_some(now));
+        let evaluation = AlertEvaluation { summary, updated: now, fired: since, ..old.clone() };
         write(txn, state, alert, &evaluation, now)?;
     }
     Ok(())

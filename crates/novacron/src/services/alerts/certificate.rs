@@ -41,7 +41,7 @@ fn not_after(der: &[u8]) -> Option<Time> {
 /// The content of the first DER element, and the bytes after it.
 fn split(der: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = match der {
-        [_, length @ 0..0x80, rest @ ..] | [_, 0x81, length, rest @ ..] => {
+        [_, length @ 0..=0x7f, rest @ ..] | [_, 0x81, length, rest @ ..] => {
             (u16::from(*length), rest)
         }
         [_, 0x82, high, low, rest @ ..] => (u16::from_be_bytes([*high, *low]), rest),
