@@ -6,6 +6,7 @@ const PLURALS: Record<KindName, string> = {
   node: 'nodes', pool: 'pools', profile: 'profiles', 'device-class': 'device-classes', project: 'projects', token: 'tokens', user: 'users',
   repository: 'repositories', backup: 'backups', 'backup-key': 'backup-keys', 'backup-job': 'backup-jobs',
   'backup-policy': 'backup-policies', 'boot-test': 'boot-tests', 'dr-plan': 'dr-plans',
+  alert: 'alerts', 'alert-rule': 'alert-rules', 'alert-route': 'alert-routes', silence: 'silences', dashboard: 'dashboards',
   organization: 'organizations', role: 'roles', grant: 'grants', quota: 'quotas', provider: 'providers',
 }
 const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['node', 'pool', 'profile', 'device-class', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'repository', 'provider'])

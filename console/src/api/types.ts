@@ -13,6 +13,7 @@ type Sent<T> = T extends readonly (infer U)[]
 export type KindName =
   | 'vm' | 'volume' | 'image' | 'network' | 'snapshot' | 'group' | 'task' | 'node' | 'pool' | 'project' | 'token' | 'user'
   | 'repository' | 'backup' | 'backup-key' | 'backup-job' | 'backup-policy' | 'boot-test' | 'dr-plan'
+  | 'alert' | 'alert-rule' | 'alert-route' | 'silence' | 'dashboard'
   | 'organization' | 'role' | 'grant' | 'quota' | 'provider' | 'profile' | 'device-class'
 
 /** An empty set of labels is left out. */
@@ -100,6 +101,14 @@ export type Live = Sent<S['Live']>
 export type LogLine = S['LogLine']
 export type MigrationStats = Sent<S['Passage']>
 
+export type Alert = Obj<S['AlertSpec'], S['AlertStatus']>
+export type AlertRule = Obj<S['AlertRuleSpec'], S['AlertRuleStatus']>
+export type AlertRoute = Obj<S['AlertRouteSpec'], S['AlertRouteStatus']>
+export type Silence = Obj<S['SilenceSpec'], S['SilenceStatus']>
+export type DashboardPanel = S['DashboardPanel']
+export type Dashboard = Obj<{ panels: DashboardPanel[] }>
+export type Trace = S['Trace']
+
 export type Level = S['Level']
 export type ClusterEvent = Sent<S['Event']>
 export type AuditEntry = S['AuditEntry']
@@ -153,6 +162,11 @@ export interface Kinds {
   'dr-plan': DrPlan
   group: Group
   task: Task
+  alert: Alert
+  'alert-rule': AlertRule
+  'alert-route': AlertRoute
+  silence: Silence
+  dashboard: Dashboard
   node: Node
   pool: Pool
   profile: Profile

@@ -1,6 +1,7 @@
 // The console's pages, grouped as the sidebar shows them. The sidebar, tabs, search and keyboard shortcuts all read this table.
 import {
   Activity, Archive, Boxes, CircleGauge, Cpu, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, Zap, type LucideIcon,
+  Bell, ChartLine,
 } from 'lucide-react'
 
 export interface NavPage {
@@ -60,6 +61,21 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
     group('Network', single(Network, { to: `${base}/networks`, label: 'Networks', key: 'w', keywords: 'bridges nat' })),
     group(
       'Monitoring',
+      tabs('Dashboards', ChartLine, [
+        { to: `${base}/dashboards/cluster`, label: 'Cluster charts', system: true, keywords: 'dashboard' },
+        { to: `${base}/dashboards/node`, label: 'Node charts', system: true, keywords: 'dashboard' },
+        { to: `${base}/dashboards/storage`, label: 'Storage charts', system: true, keywords: 'dashboard latency' },
+        { to: `${base}/dashboards/project`, label: 'Project charts', keywords: 'dashboard' },
+        { to: `${base}/dashboards/vm`, label: 'VM charts', keywords: 'dashboard' },
+        { to: `${base}/saved-dashboards`, label: 'Saved dashboards' },
+        { to: `${base}/explore`, label: 'Query explorer', keywords: 'promql prometheus' },
+      ]),
+      tabs('Alerts', Bell, [
+        { to: `${base}/alerts`, label: 'Alerts' },
+        { to: `${base}/alert-rules`, label: 'Alert rules' },
+        { to: `${base}/alert-routes`, label: 'Alert routes', keywords: 'webhook slack e-mail alertmanager notifications' },
+        { to: `${base}/silences`, label: 'Silences', keywords: 'mute' },
+      ]),
       tabs('Activity', Activity, [
         { to: `${base}/tasks`, label: 'Tasks', key: 't', keywords: 'jobs' },
         { to: `${base}/events`, label: 'Events', key: 'e' },

@@ -7,3 +7,8 @@ const ASSUMED = 'default'
 export function inProject(line: string, project: string): string {
   return project === ASSUMED ? line : line.replace(/(^|&& )novacron /g, `$1novacron --project ${project} `)
 }
+
+/** Quotes a word for a POSIX shell, if it needs that. */
+export function shellQuote(word: string): string {
+  return /^[\w=:,./@+-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`
+}

@@ -44,6 +44,11 @@ const STYLES: Record<string, StateStyle> = {
   failing_over: { tone: 'busy', shape: 'spin' },
   failed_over: { tone: 'ok', shape: 'check' },
   up: { tone: 'ok', shape: 'check' },
+  critical: { tone: 'bad', shape: 'alert' },
+  firing: { tone: 'bad', shape: 'alert' },
+  silenced: { tone: 'idle', shape: 'pause' },
+  resolved: { tone: 'ok', shape: 'check' },
+  enabled: { tone: 'ok', shape: 'dot' },
   in_progress: { tone: 'busy', shape: 'spin' },
 }
 

@@ -1,4 +1,5 @@
 // CPU, memory, disk and network charts for the last hour of a VM or node.
+import { Link } from '@tanstack/react-router'
 import { lazy, Suspense } from 'react'
 import { useMetricHistory } from '../../api/metrics'
 import { extent, type MetricName } from '../../api/metricHistory'
@@ -34,11 +35,11 @@ function graphs(history: Metrics): Graph[] {
   ]
 }
 
-/** `unknown` explains, by chart title, why a chart has no data. */
-export function MetricCharts({ path, unknown }: { path: string; unknown?: Partial<Record<string, string>> }) {
+/** `unknown` explains, by chart title, why a chart has no data. `dashboard` is the URL of the longer history. */
+export function MetricCharts({ path, dashboard, unknown }: { path: string; dashboard: string; unknown?: Partial<Record<string, string>> }) {
   const query = useMetricHistory(path)
   return (
-    <Panel title="Last hour" className="lg:col-span-2">
+    <Panel title="Last hour" className="lg:col-span-2" actions={<Link to={dashboard} className="link">Longer history</Link>}>
       <Loaded query={query} rows={4}>
         {(history) =>
           history.points.length === 0 && !history.now ? (

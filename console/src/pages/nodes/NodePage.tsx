@@ -70,7 +70,7 @@ function Overview({ node }: { node: Node }) {
   const { allocated, health, report } = node.status
   return (
     <div className="grid gap-4 lg:grid-cols-2">
-      <MetricCharts path={`/v1/nodes/${node.meta.name}`} />
+      <MetricCharts path={`/v1/nodes/${node.meta.name}`} dashboard={`/p/default/dashboards/node?node=${node.meta.name}`} />
       <Panel title="Allocation">
         <div className="space-y-4">
           <AllocationMeters nodes={[node]} />

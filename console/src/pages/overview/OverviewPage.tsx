@@ -16,6 +16,7 @@ import { AllocationMeters } from '../nodes/Allocation'
 import { acceleratorOf } from '../nodes/capacity'
 import { taskMark, TaskProgress, TaskTarget, took } from '../tasks/parts'
 import { needsAttention, type AttentionItem } from './attention'
+import { OverviewCharts } from './OverviewCharts'
 
 export function OverviewPage() {
   const project = useProject()
@@ -24,9 +25,10 @@ export function OverviewPage() {
   const pools = useList('pool', '')
   const nodes = useList('node', '')
   const system = useSystemRole()
+  const alerts = useList('alert', project)
   const items = needsAttention({
     project, vms: vms.data?.items ?? [], tasks: tasks.data?.items ?? [], pools: pools.data?.items ?? [], nodes: nodes.data?.items ?? [],
-    now: useNow(),
+    alerts: alerts.data?.items, now: useNow(),
   })
   const known = vms.data && tasks.data && pools.data && nodes.data
   return (
@@ -64,6 +66,7 @@ export function OverviewPage() {
         <Panel title="Recent tasks" actions={<Link to="/p/$project/tasks" params={{ project }} className="link">All tasks</Link>}>
           <LastTasks project={project} />
         </Panel>
+        {known && <OverviewCharts project={project} system={system} />}
         <Panel title="Recent events" className="lg:col-span-2" actions={<Link to="/p/$project/events" params={{ project }} className="link">All events</Link>}>
           <LastEvents project={project} />
         </Panel>

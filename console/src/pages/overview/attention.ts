@@ -1,5 +1,6 @@
-// Finds problems that need attention: failed or pending VMs, failed tasks, full pools, unresponsive nodes.
-import type { Node, Pool, Task, Vm } from '../../api/types'
+// Finds problems that need attention: alerts, failed or pending VMs, failed tasks, full pools, unresponsive nodes.
+import type { Alert, Node, Pool, Task, Vm } from '../../api/types'
+import { alertState, withoutCopies } from '../alerts/alerts'
 import { refHref } from '../tasks/href'
 
 export interface AttentionItem {
@@ -16,6 +17,7 @@ interface AttentionInput {
   tasks: Task[]
   pools: Pool[]
   nodes: Node[]
+  alerts?: Alert[]
   now: number
 }
 
@@ -25,7 +27,15 @@ const NEARLY_FULL = 0.9
 const PENDING_MS = 10_000
 
 export function needsAttention(input: AttentionInput): AttentionItem[] {
-  return [...vmItems(input), ...nodeItems(input.nodes), ...poolItems(input.pools), ...taskItems(input)]
+  return [...alertItems(input), ...vmItems(input), ...nodeItems(input.nodes), ...poolItems(input.pools), ...taskItems(input)]
+}
+
+function alertItems({ alerts = [], project }: AttentionInput): AttentionItem[] {
+  // Lost nodes and full pools have items of their own.
+  const firing = withoutCopies(alerts).filter((alert) => alertState(alert) === 'firing' && !['node-down', 'pool-filling'].includes(alert.spec.rule))
+  return firing.map((alert) => ({
+    id: alert.meta.uid, state: alert.spec.severity, what: `Alert ${alert.spec.rule}`, text: alert.status.evaluation?.summary ?? '', to: `/p/${project}/alerts`,
+  }))
 }
 
 function vmItems({ vms, project, now }: AttentionInput): AttentionItem[] {

@@ -6,6 +6,7 @@ import { useProject } from '../../app/project'
 import { Loaded, Page, Panel } from '../../components/Page'
 import { CancelTask, taskMark } from './parts'
 import { TaskDetails } from './TaskDetails'
+import { TaskTrace } from './TaskTrace'
 
 export function TaskPage() {
   const { name = '' } = useParams({ strict: false })
@@ -16,9 +17,12 @@ export function TaskPage() {
     <Page title={title} extra={task && taskMark(task)} actions={task && <CancelTask task={task} />}>
       <Loaded query={query}>
         {(task) => (
-          <Panel title="Task">
-            <TaskDetails task={task} />
-          </Panel>
+          <>
+            <Panel title="Task">
+              <TaskDetails task={task} />
+            </Panel>
+            {task.status.traceparent && <TaskTrace task={task} />}
+          </>
         )}
       </Loaded>
     </Page>

@@ -23,6 +23,8 @@ export function refHref(ref: ObjectRef): string | undefined {
       return `${base}/backup-policies/${ref.name}`
     case 'dr-plan':
       return `${base}/dr-plans/${ref.name}`
+    case 'alert':
+      return `${base}/alerts`
     case 'node':
       return `/nodes/${ref.name}`
     case 'pool':

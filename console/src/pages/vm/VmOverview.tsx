@@ -16,7 +16,10 @@ import { Notes } from './Notes'
 export function VmOverview({ vm }: { vm: Vm }) {
   return (
     <div className="grid gap-4 lg:grid-cols-2">
-      <MetricCharts path={`/v1/projects/${vm.meta.project ?? 'default'}/vms/${vm.meta.name}`} unknown={UNKNOWN} />
+      <MetricCharts
+        path={`/v1/projects/${vm.meta.project ?? 'default'}/vms/${vm.meta.name}`} unknown={UNKNOWN}
+        dashboard={`/p/${vm.meta.project ?? 'default'}/dashboards/vm?vm=${vm.meta.name}`}
+      />
       <DetailsPanel vm={vm} />
       <Connect vm={vm} />
       <Disks vm={vm} />

@@ -1,0 +1,73 @@
+// The list of pending, firing and recently resolved alerts.
+import { useQuery } from '@tanstack/react-query'
+import { Link } from '@tanstack/react-router'
+import { BellOff } from 'lucide-react'
+import { useState } from 'react'
+import { fetchList, keys } from '../../api/cache'
+import type { Listing } from '../../api/changes'
+import type { Alert } from '../../api/types'
+import { useProject } from '../../app/project'
+import { ageColumn } from '../../components/cells'
+import { CommandLine } from '../../components/Copy'
+import { Empty } from '../../components/Page'
+import { StateMark } from '../../components/StateMark'
+import type { Column } from '../../components/table/columns'
+import { ListPage } from '../../components/table/ListPage'
+import { alertState, dashboardOf, formatLabels, withoutCopies } from './alerts'
+import { SilenceForm } from './SilenceForm'
+
+const STATES = ['firing', 'pending', 'silenced', 'resolved']
+
+const COLUMNS: Column<Alert>[] = [
+  { id: 'state', title: 'State', width: '7rem', narrow: true, sort: (alert) => STATES.indexOf(alertState(alert)), cell: (alert) => <StateMark state={alertState(alert)} /> },
+  { id: 'severity', title: 'Severity', width: '7rem', sort: (alert) => alert.spec.severity, cell: (alert) => <StateMark state={alert.spec.severity} /> },
+  { id: 'rule', title: 'Rule', width: '10rem', sort: (alert) => alert.spec.rule, cell: (alert) => <span className="font-medium">{alert.spec.rule}</span> },
+  { id: 'summary', title: 'Summary', narrow: true, cell: (alert) => <Summary alert={alert} /> },
+  ageColumn(),
+  { id: 'actions', title: '', width: '3rem', narrow: true, right: true, cell: (alert) => alert.status.state !== 'resolved' && <SilenceButton alert={alert} /> },
+]
+
+const select = (list: Listing<Alert>): Listing<Alert> => ({ ...list, items: withoutCopies(list.items) })
+const texts = (alert: Alert): string[] => [alert.status.evaluation?.summary ?? '', formatLabels(alert.spec.labels)]
+
+export function AlertsPage() {
+  const project = useProject()
+  const query = useQuery({ queryKey: keys.list('alert', project), queryFn: ({ signal }) => fetchList('alert', project, signal), select })
+  return (
+    <ListPage
+      title="Alerts" id="alerts" query={query} columns={COLUMNS} sort="state" texts={texts} signature={alertState}
+      empty={
+        <Empty
+          text="No alerts. Rules raise them, and routes send them to you."
+          action={<Link to="/p/$project/alert-routes" params={{ project }} className="btn">Show the routes</Link>}
+          command={<CommandLine text="novacron alert-route create ops --webhook URL" />}
+        />
+      }
+    />
+  )
+}
+
+function Summary({ alert }: { alert: Alert }) {
+  const summary = alert.status.evaluation?.summary ?? ''
+  const to = dashboardOf(alert)
+  const labels = Object.entries(alert.spec.labels).filter(([name]) => name !== 'alertname' && name !== 'severity')
+  return (
+    <>
+      <span className="block truncate leading-4.5" title={summary}>{to ? <Link to={to} className="link">{summary}</Link> : summary}</span>
+      <span className="block truncate text-xs leading-3.5 text-dim">{formatLabels(Object.fromEntries(labels))}</span>
+    </>
+  )
+}
+
+function SilenceButton({ alert }: { alert: Alert }) {
+  const [open, setOpen] = useState(false)
+  const label = `Silence ${alert.meta.name}`
+  return (
+    <>
+      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={label} title="Silence" onClick={() => setOpen(true)}>
+        <BellOff size={14} aria-hidden="true" />
+      </button>
+      {open && <SilenceForm project={alert.meta.project ?? 'default'} alert={alert} onClose={() => setOpen(false)} />}
+    </>
+  )
+}

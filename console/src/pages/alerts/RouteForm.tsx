@@ -1,0 +1,80 @@
+// The form that creates or changes an alert route.
+import { useState } from 'react'
+import { createObject, patchSpec } from '../../api/monitoring'
+import type { AlertRoute } from '../../api/types'
+import { shellQuote } from '../../components/command'
+import { CommandLine } from '../../components/Copy'
+import { SelectField, TextField } from '../../components/Field'
+import { errorAt, FormDialog } from '../../components/FormDialog'
+import { formatLabels, labelPatch, parseLabels, SEVERITIES } from './alerts'
+
+const RECEIVERS = [
+  { value: 'webhook', label: 'Webhook', example: 'https://example.org/hook' },
+  { value: 'slack', label: 'Slack or compatible', example: 'https://hooks.slack.com/services/…' },
+  { value: 'email', label: 'E-mail', example: 'smtp://mail.example.org:587' },
+  { value: 'alertmanager', label: 'Alertmanager', example: 'http://alertmanager.example.org:9093' },
+]
+
+const items = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
+
+export function RouteForm({ project, route, onClose }: { project: string; route?: AlertRoute; onClose: () => void }) {
+  const old = route?.spec
+  const [form, setForm] = useState({
+    name: route?.meta.name ?? '', receiver: old?.receiver ?? 'webhook', url: '', username: old?.username ?? '', password: '',
+    to: old?.to?.join(', ') ?? '', from: old?.from ?? '', matchers: formatLabels(old?.matchers), min_severity: old?.min_severity ?? 'warning',
+    group_by: (old?.group_by ?? ['alertname']).join(', '), group_wait: `${old?.group_wait ?? 30}s`, repeat_interval: old ? `${old.repeat_interval ?? 0}s` : '4h',
+  })
+  const isMail = form.receiver === 'email'
+  const save = () => {
+    // A patch removes a field with null; a draft leaves it out.
+    const none = route ? null : undefined
+    const { name, ...fields } = form
+    const spec = {
+      ...fields, url: form.url || undefined, password: form.password || undefined, username: form.username || none, group_by: items(form.group_by),
+      to: isMail ? items(form.to) : none, from: isMail ? form.from : none, matchers: route ? labelPatch(old?.matchers, form.matchers) : parseLabels(form.matchers),
+    }
+    return route ? patchSpec('alert-route', route, spec) : createObject('alert-route', project, name, spec)
+  }
+  const receiver = isMail ? `--smtp URL --to ${shellQuote(items(form.to).join(','))} --from ${shellQuote(form.from)}` : `--${form.receiver} URL`
+  return (
+    <FormDialog
+      title={route ? `Change route ${form.name}` : 'Create an alert route'} submit={route ? 'Save' : 'Create'} onSubmit={save} onClose={onClose}
+      disabled={!route && (!form.name || !form.url)}
+    >
+      {(problem) => {
+        const field = (key: keyof typeof form) => ({
+          value: form[key], error: errorAt(problem, key === 'name' ? 'meta.name' : `spec.${key}`),
+          onChange: (event: { target: { value: string } }) => setForm({ ...form, [key]: event.target.value }),
+        })
+        return (
+          <>
+            <div className="grid grid-cols-2 gap-4">
+              {!route && <TextField label="Name" data-autofocus="" {...field('name')} />}
+              <SelectField label="Receiver" options={RECEIVERS} {...field('receiver')} />
+            </div>
+            <TextField
+              label="URL" placeholder={route ? 'unchanged' : RECEIVERS.find((each) => each.value === form.receiver)?.example}
+              hint="It is stored encrypted and never shown again." {...field('url')}
+            />
+            <div className="grid grid-cols-2 gap-4">
+              {isMail && <TextField label="Recipients" {...field('to')} />}
+              {isMail && <TextField label="Sender" {...field('from')} />}
+              <TextField label="User name" {...field('username')} />
+              <TextField label={isMail ? 'Password' : 'Password or bearer token'} type="password" autoComplete="new-password" {...field('password')} />
+              <TextField label="Labels to match" placeholder="team=storage" {...field('matchers')} />
+              <SelectField label="Minimum severity" options={SEVERITIES} {...field('min_severity')} />
+            </div>
+            {form.receiver !== 'alertmanager' && (
+              <div className="grid grid-cols-3 gap-4">
+                <TextField label="Group by" {...field('group_by')} />
+                <TextField label="Wait for more" {...field('group_wait')} />
+                <TextField label="Repeat every" {...field('repeat_interval')} />
+              </div>
+            )}
+            <CommandLine text={`novacron alert-route ${route ? 'set' : 'create'} ${shellQuote(form.name || 'NAME')} ${receiver}`} />
+          </>
+        )
+      }}
+    </FormDialog>
+  )
+}

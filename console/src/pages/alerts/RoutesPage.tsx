@@ -1,0 +1,72 @@
+// The list of alert routes: create, test, change, delete.
+import { Pencil, Send } from 'lucide-react'
+import { useState } from 'react'
+import { testRoute } from '../../api/monitoring'
+import { useList } from '../../api/queries'
+import { refOf } from '../../api/refs'
+import type { AlertRoute } from '../../api/types'
+import { useProject } from '../../app/project'
+import { nameColumn } from '../../components/cells'
+import { CommandLine } from '../../components/Copy'
+import { dateTime } from '../../components/format'
+import { notifyError } from '../../components/notices'
+import { Empty } from '../../components/Page'
+import { RowDelete } from '../../components/RowDelete'
+import { StateMark } from '../../components/StateMark'
+import type { Column } from '../../components/table/columns'
+import { ListPage } from '../../components/table/ListPage'
+import { formatLabels } from './alerts'
+import { RouteForm } from './RouteForm'
+
+const COLUMNS: Column<AlertRoute>[] = [
+  { ...nameColumn<AlertRoute>(), width: '9rem' },
+  { id: 'receiver', title: 'Receiver', width: '7rem', sort: (route) => route.spec.receiver ?? '', cell: (route) => route.spec.receiver },
+  { id: 'endpoint', title: 'Endpoint', width: '13rem', cell: (route) => <span title={route.status.endpoint}>{route.status.endpoint}</span> },
+  {
+    id: 'matches', title: 'Alerts', width: '13rem',
+    cell: ({ spec }) => [`${spec.scope ?? ''}, from ${spec.min_severity ?? ''}`, formatLabels(spec.matchers)].filter(Boolean).join(', '),
+  },
+  { id: 'delivery', title: 'Delivery', narrow: true, cell: (route) => <Delivery route={route} /> },
+  { id: 'actions', title: '', width: '7rem', narrow: true, right: true, cell: (route) => <Actions route={route} /> },
+]
+
+export function RoutesPage() {
+  const project = useProject()
+  const [creating, setCreating] = useState(false)
+  const create = <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>Create a route</button>
+  const command = <CommandLine text="novacron alert-route create ops --webhook URL" />
+  return (
+    <>
+      <ListPage
+        title="Alert routes" id="alert-routes" query={useList('alert-route', project)} columns={COLUMNS} actions={create}
+        signature={(route) => JSON.stringify(route.status.delivery)}
+        empty={<Empty text="No alert routes. A route sends alerts to a webhook, Slack, e-mail or Alertmanager." action={create} command={command} />}
+      />
+      {creating && <RouteForm project={project} onClose={() => setCreating(false)} />}
+    </>
+  )
+}
+
+function Delivery({ route }: { route: AlertRoute }) {
+  const { test, delivery } = route.status
+  if (test !== delivery?.tested) return <StateMark state="in_progress" word="sending a test" />
+  if (delivery?.error) return <StateMark state="failed" word={delivery.error} title={delivery.error} />
+  return delivery?.sent ? <StateMark state="succeeded" word={`sent ${dateTime(delivery.sent)}`} /> : <span className="text-dim">nothing sent yet</span>
+}
+
+function Actions({ route }: { route: AlertRoute }) {
+  const [open, setOpen] = useState(false)
+  const button = (verb: string, Icon: typeof Send, onClick: () => void) => (
+    <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`${verb} ${route.meta.name}`} title={`${verb} ${route.meta.name}`} onClick={onClick}>
+      <Icon size={14} aria-hidden="true" />
+    </button>
+  )
+  return (
+    <span className="flex justify-end">
+      {button('Test', Send, () => void testRoute(route).catch((error: unknown) => notifyError('Cannot test the route', error)))}
+      {button('Change', Pencil, () => setOpen(true))}
+      <RowDelete target={refOf('alert-route', route)} />
+      {open && <RouteForm project={route.meta.project ?? 'default'} route={route} onClose={() => setOpen(false)} />}
+    </span>
+  )
+}
