@@ -29,7 +29,9 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
     let mut backoff = Duration::from_secs(1);
     while !node.shutdown.is_cancelled() {
         slot.clear_wakeup();
-        match reconcile(&node, &slot).await {
+        let span = crate::trace::storage_span(&node.store.snapshot(), slot.object_key());
+        let result = span.scope(reconcile(&node, &slot)).await;
+        match span.finish(result) {
             Ok(()) if slot.try_release() => return,
             Ok(()) => backoff = Duration::from_secs(1),
             Err(error) => {

@@ -54,7 +54,9 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
     let mut backoff = Duration::from_secs(1);
     while !node.shutdown.is_cancelled() {
         slot.clear_wakeup();
-        let next = reconcile(&node, &slot).await.unwrap_or_else(|error| {
+        let span = crate::trace::storage_span(&node.store.snapshot(), slot.object_key());
+        let result = span.scope(reconcile(&node, &slot)).await;
+        let next = span.finish(result).unwrap_or_else(|error| {
             tracing::warn!(key = %slot.object_key(), %error, "cannot reconcile volume; retrying");
             Next::Retry
         });
