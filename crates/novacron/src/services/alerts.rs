@@ -3,6 +3,7 @@
 
 mod certificate;
 mod hosts;
+mod series;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +34,11 @@ struct AlertService {
 #[expect(clippy::unnecessary_wraps, reason = "the signature of a service constructor")]
 pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
     let host = Arc::new(LocalHost { certificate_expires: certificate::expiry(&node.config) });
+    node.metrics.register(Arc::new(series::AlertSeries {
+        store: node.role.store(),
+        is_leader: node.metrics.leader_flag(),
+        certificate_expires: host.certificate_expires,
+    }));
     let Role::Replica { member, store } = &node.role else {
         return Some(Arc::new(AlertService { host, replica: None }));
     };
