@@ -18,6 +18,16 @@ fn is_firing(alert: &Object<Alert>) -> bool {
     alert.status.state == AlertState::Firing
 }
 
+/// One occurrence for each set of labels, the firing one if there is one. Receivers identify an
+/// alert by its labels, and the end of an earlier occurrence would close the current one.
+fn latest(notification: &Notification) -> Vec<&Object<Alert>> {
+    let mut alerts: Vec<&Object<Alert>> = notification.alerts.iter().collect();
+    alerts.sort_by_key(|alert| (is_firing(alert), alert.meta.created));
+    let by_labels: BTreeMap<&str, &Object<Alert>> =
+        alerts.into_iter().map(|alert| (alert.spec.fingerprint.as_str(), alert)).collect();
+    by_labels.into_values().collect()
+}
+
 fn status(firing: bool) -> &'static str {
     if firing { "firing" } else { "resolved" }
 }
@@ -66,7 +76,7 @@ pub(crate) fn webhook(target: &Target<'_>, notification: &Notification) -> Value
         item["fingerprint"] = alert.spec.fingerprint.as_str().into();
         item
     };
-    let alerts = &notification.alerts;
+    let alerts = latest(notification);
     let mut common: BTreeMap<String, String> =
         alerts.first().map(|alert| alert.spec.labels.clone()).unwrap_or_default();
     common.retain(|name, value| alerts.iter().all(|it| it.spec.labels.get(name) == Some(&*value)));
@@ -77,24 +87,24 @@ pub(crate) fn webhook(target: &Target<'_>, notification: &Notification) -> Value
     json!({
         "version": "4",
         "receiver": target.route.name(),
-        "status": status(alerts.iter().any(is_firing)),
+        "status": status(notification.alerts.iter().any(is_firing)),
         "groupKey": format!("{}:{}", target.route.meta.uid, notification.group_key()),
         "groupLabels": notification.group,
         "commonLabels": common,
         "commonAnnotations": annotations,
         "externalURL": target.console_url.unwrap_or_default(),
         "truncatedAlerts": 0,
-        "alerts": alerts.iter().map(item).collect::<Vec<_>>(),
+        "alerts": alerts.iter().copied().map(item).collect::<Vec<_>>(),
     })
 }
 
 /// The body of `POST /api/v2/alerts`. A firing alert expires unless it is sent again.
 pub(crate) fn alertmanager(target: &Target<'_>, notification: &Notification, now: Time) -> Value {
     let expires = now.plus(Seconds(4 * ALERTMANAGER_INTERVAL.0));
-    let mut alerts: Vec<&Object<Alert>> = notification.alerts.iter().collect();
-    // The last entry for a set of labels wins, and that must be its newest occurrence.
-    alerts.sort_by_key(|alert| alert.meta.created);
-    alerts.into_iter().map(|alert| common_fields(target, alert, json!(expires))).collect()
+    latest(notification)
+        .into_iter()
+        .map(|alert| common_fields(target, alert, json!(expires)))
+        .collect()
 }
 
 fn common_fields(target: &Target<'_>, alert: &Object<Alert>, end_if_firing: Value) -> Value {

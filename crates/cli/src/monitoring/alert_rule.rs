@@ -78,6 +78,9 @@ struct RuleFlags {
     /// How long the condition must hold before the alert fires [default: 0s]
     #[arg(long = "for", value_name = "DURATION", value_parser = typed::<Seconds>)]
     pending: Option<Seconds>,
+    /// How long an alert keeps firing after the condition has ended [default: 0s]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    keep_firing_for: Option<Seconds>,
     /// Severity of the alerts [default: warning]
     #[arg(long, value_enum)]
     severity: Option<SeverityFlag>,
@@ -96,6 +99,7 @@ impl RuleFlags {
     fn spec(&self) -> Value {
         json!({
             "for": self.pending,
+            "keep_firing_for": self.keep_firing_for,
             "severity": self.severity,
             "summary": self.summary,
             "labels": label_map(&self.alert_labels),

@@ -89,6 +89,13 @@ pub fn apply(
         match wanted.remove(&identity(project, &alert.spec)) {
             Some(current) => advance(&mut txn, state, rule, alert, current.summary, now)?,
             None if outcome.partial => {}
+            None if keeps_firing(rule, alert, now) => {
+                let old = &alert.status.evaluation;
+                if old.cleared.is_none() {
+                    let evaluation = AlertEvaluation { cleared: Some(now), ..old.clone() };
+                    write(&mut txn, state, alert, &evaluation, now)?;
+                }
+            }
             None => {
                 end(&mut txn, state, alert, now)?;
                 continue;
@@ -122,6 +129,13 @@ pub fn apply(
         object::put_section(&mut txn, state, &rule_key, "changed", &now, Vec::new())?;
     }
     Ok(txn)
+}
+
+/// Whether a firing alert whose condition has ended is within the rule's `keep_firing_for`.
+fn keeps_firing(rule: &Object<AlertRule>, alert: &Object<Alert>, now: Time) -> bool {
+    let cleared = alert.status.evaluation.cleared.unwrap_or(now);
+    alert.status.state == AlertState::Firing
+        && (cleared..cleared.plus(rule.spec.keep_firing_for)).contains(&now)
 }
 
 /// How many more alerts the rule's project may have.
@@ -211,6 +225,7 @@ fn raise(
         updated: now,
         fired: (rule.spec.pending.0 == 0).then_some(now),
         resolved: None,
+        cleared: None,
         silenced_by: silence::matching(silences, meta.project.as_ref(), &wanted.spec, now),
     };
     let alert = Object::<Alert> { meta, spec: wanted.spec, status: AlertStatus::default() };
@@ -231,9 +246,11 @@ fn advance(
     // If the clock was set back, the alert fires now and not late by that amount.
     let has_passed = |since: Time, duration| now < since || now >= since.plus(duration);
     let fires = old.fired.is_none() && has_passed(alert.meta.created, rule.spec.pending);
-    if fires || (summary != old.summary && has_passed(old.updated, SUMMARY_INTERVAL)) {
+    let is_outdated = summary != old.summary && has_passed(old.updated, SUMMARY_INTERVAL);
+    if fires || is_outdated || old.cleared.is_some() {
         let since = old.fired.or(fires.then_some(now));
-        let evaluation = AlertEvaluation { summary, updated: now, fired: since, ..old.clone() };
+        let evaluation =
+            AlertEvaluation { summary, updated: now, fired: since, cleared: None, ..old.clone() };
         write(txn, state, alert, &evaluation, now)?;
     }
     Ok(())

@@ -72,6 +72,7 @@ impl Resource for AlertRule {
 
 fn check(spec: &AlertRuleSpec) -> Result<()> {
     validate::duration("spec.for", spec.pending, 0..=PENDING_SECONDS_MAX)?;
+    validate::duration("spec.keep_firing_for", spec.keep_firing_for, 0..=PENDING_SECONDS_MAX)?;
     validate::line("spec.summary", &spec.summary, validate::TEXT_BYTES_MAX)?;
     template::check("spec.summary", &spec.summary)?;
     validate::labels("spec.labels", &spec.labels)?;

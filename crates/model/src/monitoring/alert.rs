@@ -127,6 +127,9 @@ pub struct AlertEvaluation {
     pub fired: Option<Time>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolved: Option<Time>,
+    /// Since when the condition has not held, while the rule keeps the alert firing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cleared: Option<Time>,
     /// The names of the silences that suppress notifications of the alert.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silenced_by: Vec<String>,

@@ -49,6 +49,9 @@ pub struct AlertRuleSpec {
     /// How long the condition must hold before the alert fires.
     #[serde(default, rename = "for")]
     pub pending: Seconds,
+    /// How long an alert keeps firing after the condition has ended, so that it does not flap.
+    #[serde(default)]
+    pub keep_firing_for: Seconds,
     #[serde(default)]
     pub severity: Severity,
     /// The sentence in notifications. It may contain `{{ $labels.NAME }}` and `{{ $value }}`.
