@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests panic on failure")]
 
+mod alerts;
 mod auth;
 mod backups;
 mod bodies;

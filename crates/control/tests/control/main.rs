@@ -5,6 +5,7 @@
 
 mod admission;
 mod agent;
+mod alerts;
 mod backup_fixture;
 mod backup_policies;
 mod backups;

@@ -10,6 +10,7 @@ mod cluster;
 mod compute;
 mod identity;
 mod migration;
+mod monitoring;
 mod network;
 mod node;
 mod release;

@@ -1,0 +1,5 @@
+//! Metrics, alerts, traces and anomalies.
+
+mod alerts;
+mod receiver;
+mod traces;
