@@ -13,6 +13,7 @@ mod keys;
 mod limits;
 mod metrics;
 mod mutation;
+mod network_check;
 mod placement;
 mod query;
 mod subscription;

@@ -7,6 +7,7 @@ mod autoscaling;
 mod guest;
 pub(crate) mod history;
 mod metrics;
+mod network_check;
 mod operation;
 mod paths;
 mod placement;
@@ -31,6 +32,7 @@ pub fn document() -> Value {
     metrics::add(&mut all);
     history::add(&mut all);
     placement::add(&mut all);
+    network_check::add(&mut all);
     autoscaling::add(&mut all);
     rest::add(&mut all);
     sessions::add(&mut all);

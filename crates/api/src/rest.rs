@@ -9,6 +9,7 @@ pub mod guests;
 pub mod history;
 pub mod logs;
 pub mod metrics;
+pub mod network_check;
 pub mod objects;
 pub mod params;
 pub mod payload;
@@ -147,6 +148,7 @@ fn guests() -> Router<Arc<Api>> {
         .route(&format!("{vm}/exec"), post(guests::exec).get(exec_stream::open))
         .route(&format!("{vm}/directory"), get(guests::list_directory).put(guests::make_directory))
         .route(&format!("{vm}/files"), get(guests::pull).put(guests::push))
+        .route("/v1/projects/{project}/network-check", get(network_check::get))
         .route(&format!("{vm}/explain"), get(placement::explain))
         .route(&format!("{vm}/export"), get(exports::of_vm))
         .route(&format!("{vm}/logs"), get(logs::of_vm))

@@ -94,7 +94,7 @@ pub enum Command {
     Image(storage::image::ImageCommand),
     /// Manage VM networks
     #[command(subcommand)]
-    Network(verbs::RenamableCommand<novacron_model::Network>),
+    Network(network::command::NetworkCommand),
     /// Manage load balancers
     #[command(subcommand, alias = "load-balancer")]
     Lb(Box<network::balancer::BalancerCommand>),

@@ -2,6 +2,7 @@
 
 mod address_pool;
 pub(crate) mod balancer;
+pub mod command;
 pub mod floating_ip;
 pub mod nic;
 pub mod port;

@@ -3,6 +3,8 @@
 mod address_pool;
 mod allocate;
 pub mod balancer;
+pub mod check;
+pub mod default;
 pub mod floating_ip;
 pub(crate) mod nic;
 pub(crate) mod port;

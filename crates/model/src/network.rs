@@ -3,6 +3,7 @@
 pub mod address_pool;
 pub mod addressing;
 pub mod balancer;
+pub mod check;
 mod cidr;
 pub mod floating_ip;
 pub mod port;

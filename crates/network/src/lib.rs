@@ -12,6 +12,7 @@
 
 mod arp;
 pub mod driver;
+pub mod firewalls;
 mod links;
 pub mod linux;
 pub mod namespace;

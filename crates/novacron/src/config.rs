@@ -243,6 +243,7 @@ impl Config {
     fn parse(text: &str) -> Result<Self> {
         let mut config: Self = toml::from_str(text)?;
         config.expand_paths();
+        config.network.check()?;
         config.alerts.check()?;
         config.tracing.check()?;
         config.log.level = values::log_filter(&config.log.level)?;

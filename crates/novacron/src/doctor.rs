@@ -30,7 +30,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     };
     let data_dir = config.data_dir(globals);
     let running = data_dir::in_use(&data_dir);
-    let findings = doctor::examine(&doctor::Config {
+    let mut findings = doctor::examine(&doctor::Config {
         qemu: config.qemu.binary,
         own_users: config.qemu.own_users,
         qemu_img: "qemu-img".into(),
@@ -38,6 +38,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
         data_dir,
     })
     .await;
+    findings.extend(crate::network::findings());
     if let Err(error) = print_findings(globals.output, &findings) {
         eprintln!("novacron: {error}");
         return ExitCode::FAILURE;

@@ -1,8 +1,14 @@
-//! The `[network]` settings, and the network driver of this host.
+//! The `[network]` settings, the network driver of this host, and its part of `doctor`.
 
+use anyhow::{Context, Result};
+use novacron_cluster::{clock, identity};
+use novacron_driver_qemu::doctor::{Finding, Verdict};
+use novacron_model::network::{Cidr, NetworkKind, NetworkSpec};
+use novacron_network::firewalls;
 use novacron_network::linux::{GuestUser, LinuxNetworks};
 use novacron_network::namespace::find_program;
 use novacron_network::privileges::missing_privilege;
+use novacron_store::Store;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
@@ -13,6 +19,17 @@ use crate::data_dir::DataDir;
 pub struct Settings {
     /// Guests of organizations may reach the node's loopback addresses through `user` networks.
     pub allow_loopback: bool,
+    /// The subnet of the managed network that a new installation gets as its default.
+    pub default_subnet: Option<Cidr>,
+}
+
+impl Settings {
+    pub fn check(&self) -> Result<()> {
+        let Some(subnet) = self.default_subnet else { return Ok(()) };
+        let (kind, subnet) = (NetworkKind::Managed, Some(subnet));
+        let spec = NetworkSpec { kind, subnet, ..NetworkSpec::default() };
+        spec.check().context("[network] default_subnet")
+    }
 }
 
 /// Creates the driver, and adds a remark if it cannot keep guests from loopback addresses.
@@ -32,4 +49,31 @@ pub fn driver(
         );
     }
     LinuxNetworks::new(data.path(), confined_user)
+}
+
+/// Gives a new installation its managed default network, if the settings name a subnet and this
+/// host can run one.
+pub async fn create_default(settings: &Settings, store: &dyn Store) -> Result<()> {
+    let Some(subnet) = settings.default_subnet else { return Ok(()) };
+    if let Err(error) = LinuxNetworks::check_requirements() {
+        tracing::info!(%error, "the default network is the user-mode network");
+        return Ok(());
+    }
+    let (state, mut fresh_uid) = (store.snapshot(), identity::fresh_uid);
+    let txn =
+        novacron_control::network::default::create(&state, clock::now(), subnet, &mut fresh_uid)?;
+    store.commit(txn).await.map(drop).context("cannot create the default network")
+}
+
+/// Whether managed networks work on this host, and which other firewalls are in their way.
+pub fn findings() -> Vec<Finding> {
+    let warning = |what, sentence, todo| Finding { what, verdict: Verdict::Warn, sentence, todo };
+    if let Err(error) = LinuxNetworks::check_requirements() {
+        return vec![warning("networks", error.message, error.hint)];
+    }
+    let sentence = "managed networks are available".to_owned();
+    let available = Finding { what: "networks", verdict: Verdict::Ok, sentence, todo: None };
+    let obstacles = firewalls::find().into_iter();
+    let obstacles = obstacles.map(|found| warning("firewall", found.problem, Some(found.advice)));
+    std::iter::once(available).chain(obstacles).collect()
 }

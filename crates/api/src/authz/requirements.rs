@@ -69,6 +69,7 @@ const EXTRA_CHECKS: &[ExtraCheck] = &[
     ("GET /v1/traces/{name}", "trace", System, "task:read"),
     ("POST /v1/projects/{project}/scaling-simulations", "simulateScaling", InProject,
         "scaling-group:read"),
+    ("GET /v1/projects/{project}/network-check", "networkCheck", InProject, "security-group:read"),
     // The response reveals nodes and their free capacity.
     ("GET /v1/projects/{project}/vms/{name}/explain", "explainVm", System, "node:read"),
     ("GET /v1/node-metrics", "nodesMetrics", System, "node:read"),

@@ -25,7 +25,11 @@ pub(super) fn root(types: &Types) -> Object {
             root = root.field(delete_preview(row));
         }
     }
-    let extra = metrics::fields().into_iter().chain(placement::fields()).chain(history::fields());
+    let extra = metrics::fields()
+        .into_iter()
+        .chain(placement::fields())
+        .chain([super::network_check::field()])
+        .chain(history::fields());
     let root = extra.fold(root, Object::field);
     root.field(event_list())
         .field(cluster_field())

@@ -129,6 +129,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<KeyStatus>(&mut found);
     collect::<System>(&mut found);
     collect::<Explanation>(&mut found);
+    collect::<novacron_model::network::check::NetworkCheck>(&mut found);
     collect::<novacron_model::autoscaling::simulation::ScalingSimulation>(&mut found);
     collect::<novacron_model::autoscaling::simulation::ScalingSimulationRequest>(&mut found);
     collect::<PlacementDryRun>(&mut found);

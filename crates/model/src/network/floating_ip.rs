@@ -119,8 +119,8 @@ impl FromStr for FloatingIpForward {
             Some((ports, word)) if word.eq_ignore_ascii_case("udp") => (ports, Protocol::Udp),
             Some(_) => return Err(invalid()),
         };
-        let parts: Vec<&str> = ports.split(':').collect();
-        let [port, vm, guest_port] = parts[..] else { return Err(invalid()) };
+        let fields: Vec<&str> = ports.split(':').collect();
+        let [port, vm, guest_port] = fields[..] else { return Err(invalid()) };
         let number = |text: &str| text.parse::<u16>().map_err(|_| invalid());
         let (port, guest_port) = (number(port)?, number(guest_port)?);
         Ok(Self { protocol, port, vm: Name::new(vm)?, guest_port })

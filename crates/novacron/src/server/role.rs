@@ -172,7 +172,11 @@ async fn sync_replica(
     while !store.catch_up().await {
         tokio::time::sleep(LEADER_RETRY_DELAY).await;
     }
+    let is_new = store.snapshot().scan("project/", "").next().is_none();
     bootstrap(store).await?;
+    if is_new && member.number == 1 {
+        crate::network::create_default(&node.config.network, store).await?;
+    }
     member.adopt_restored_state(data).await?;
     if member.peers.member(member.number).is_none()
         && was_assigned(&store.snapshot(), member.number)

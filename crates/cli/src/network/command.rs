@@ -1,0 +1,60 @@
+//! The verbs of `novacron network`, and the connectivity check.
+
+use clap::{Args, Subcommand};
+use novacron_model::Network;
+use novacron_model::network::check::NetworkCheck;
+
+use crate::client::path::query;
+use crate::client::segment;
+use crate::failure::{Failure, Result};
+use crate::session::Session;
+use crate::table::one_line;
+use crate::verbs::RenamableCommand;
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum NetworkCommand {
+    #[command(flatten)]
+    Standard(Box<RenamableCommand<Network>>),
+    /// Show whether a connection passes and which rule decides; exits with 1 if it is blocked
+    Check(CheckArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct CheckArgs {
+    /// VM or IP address that opens the connection
+    from: String,
+    /// VM or IP address that it connects to
+    to: String,
+    /// Destination port
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
+    /// Protocol [default: tcp with --port, otherwise icmp]
+    #[arg(long, value_parser = ["tcp", "udp", "icmp"])]
+    protocol: Option<String>,
+}
+
+impl NetworkCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<()> {
+        match self {
+            Self::Standard(command) => command.run(session).await,
+            Self::Check(args) => check(session, &args).await,
+        }
+    }
+}
+
+async fn check(session: &Session, args: &CheckArgs) -> Result<()> {
+    let port = args.port.map(|port| port.to_string());
+    let mut pairs = vec![("from", args.from.as_str()), ("to", args.to.as_str())];
+    pairs.extend(port.as_deref().map(|port| ("port", port)));
+    pairs.extend(args.protocol.as_deref().map(|protocol| ("protocol", protocol)));
+    let path = format!("/v1/projects/{}/network-check{}", segment(&session.project), query(pairs));
+    let result = session.client.get(&path).await?;
+    session.print(&result, |check: &NetworkCheck| {
+        let steps = check.steps.iter().map(|step| {
+            let verdict = if step.passes { "ok" } else { "blocked" };
+            one_line(&format!("  {:<8} {verdict:<8} {}", step.stage, step.reason))
+        });
+        std::iter::once(one_line(&check.summary)).chain(steps).collect::<Vec<_>>().join("\n")
+    })?;
+    if result["passes"] == true { Ok(()) } else { Err(Failure::failed("")) }
+}

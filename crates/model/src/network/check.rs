@@ -1,0 +1,43 @@
+//! The request and result of a connectivity check.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::security_group::IpProtocol;
+use crate::name::Name;
+
+/// A new connection to evaluate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NetworkCheckRequest {
+    /// A VM's name or an IP address.
+    pub from: String,
+    /// A VM's name or an IP address.
+    pub to: String,
+    /// Defaults to TCP with a port, and to ICMP without one.
+    pub protocol: Option<IpProtocol>,
+    pub port: Option<u16>,
+}
+
+/// Whether the configuration lets a new connection pass. No packet is sent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NetworkCheck {
+    pub passes: bool,
+    /// The verdict in one sentence.
+    pub summary: String,
+    /// The stages in the order of the packet's path, up to the first that blocks it.
+    pub steps: Vec<NetworkCheckStep>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NetworkCheckStep {
+    /// `path`, `egress` or `ingress`.
+    pub stage: String,
+    pub passes: bool,
+    pub reason: String,
+    /// The security group whose rule allows the connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<Name>,
+    /// That rule, as the command line writes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule: Option<String>,
+}
