@@ -24,6 +24,7 @@ mod host_devices;
 mod hotplug;
 mod load_balancers;
 mod maintenance;
+mod managed_networks;
 mod members;
 mod metering;
 mod migrations;

@@ -12,6 +12,7 @@
 //!
 //! [`Postgres`] is a database server for such nodes. [`TestHost`] is an emulated machine with KVM.
 
+mod guest;
 mod network;
 mod postgres;
 mod process;
@@ -26,6 +27,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+pub use guest::{Netns, StandInGuest};
 use network::Network;
 pub use postgres::Postgres;
 pub use process::kill_guests;

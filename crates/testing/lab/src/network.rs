@@ -89,7 +89,7 @@ impl Network {
         format!("{}-hub", self.name)
     }
 
-    fn namespace(&self, node: &str) -> String {
+    pub fn namespace(&self, node: &str) -> String {
         format!("{}-node-{node}", self.name)
     }
 }

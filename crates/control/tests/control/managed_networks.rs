@@ -1,0 +1,133 @@
+//! Managed networks: ports, addresses, gateways, floating IPs and the connectivity check.
+
+use novacron_control::network::check::check;
+use novacron_model::network::NetworkNode;
+use novacron_model::network::check::NetworkCheckRequest;
+use novacron_model::{AddressPool, FloatingIp, Name, Network, Port, Quota, SecurityGroup, Vm};
+use serde_json::{Value, json};
+
+use super::fixture::{World, error_text};
+
+fn world() -> World {
+    let mut world = World::new(&[("a", 8, 16), ("b", 8, 16)]);
+    let spec = json!({"kind": "managed", "subnet": "10.10.0.0/29"});
+    world.create::<Network>("app", spec).unwrap();
+    world
+}
+
+fn vm(mut nic: Value) -> Value {
+    nic["network"] = json!("app");
+    json!({"cpus": 1, "nics": [nic]})
+}
+
+fn verdict(world: &World, from: &str, to: &str, port: u16) -> String {
+    let (from, to, port) = (from.to_owned(), to.to_owned(), Some(port));
+    let request = NetworkCheckRequest { from, to, protocol: None, port };
+    check(&world.snapshot(), world.project().meta.uid, &request).unwrap().summary
+}
+
+#[test]
+fn concurrent_requests_for_one_address_do_not_both_commit() {
+    let mut world = world();
+    let [first, second] = ["one", "two"]
+        .map(|name| world.admit_create::<Vm>(name, vm(json!({"ip": "10.10.0.5"}))).unwrap());
+    world.commit(&first.txn).unwrap();
+    assert!(world.commit(&second.txn).is_err());
+    let error = error_text(world.create::<Vm>("two", vm(json!({"ip": "10.10.0.5"}))));
+    assert!(error.contains("is used by VM \"one\""), "{error}");
+    for reserved in ["10.10.0.0", "10.10.0.1", "10.10.0.7", "10.11.0.5"] {
+        let error = error_text(world.create::<Vm>("two", vm(json!({"ip": reserved}))));
+        assert!(error.contains("is not a guest address"), "{error}");
+    }
+}
+
+#[test]
+fn a_port_keeps_its_address_and_goes_with_its_vm() {
+    let mut world = world();
+    world.create::<SecurityGroup>("web", json!({})).unwrap();
+    world.create::<Vm>("web", vm(json!({}))).unwrap();
+    world.run();
+    let before = world.list::<Port>().remove(0);
+    assert!(before.status.binding.node.is_some());
+    world.set::<Vm>("web", &vm(json!({"security_groups": ["web"]}))).unwrap();
+    let after = world.list::<Port>().remove(0);
+    assert_eq!((after.spec.ipv4, after.spec.security_groups.len()), (before.spec.ipv4, 1));
+    assert!(error_text(world.delete::<SecurityGroup>("web", false)).contains("used by VM"));
+    world.delete::<Vm>("web", true).unwrap();
+    world.run();
+    assert!(world.list::<Port>().is_empty());
+    world.delete::<SecurityGroup>("web", false).unwrap();
+    world.delete::<Network>("app", false).unwrap();
+}
+
+#[test]
+fn port_settings_need_a_filtered_network() {
+    let mut world = world();
+    let error = error_text(world.create::<Vm>("web", json!({"nics": [{"bandwidth_mbps": 10}]})));
+    assert!(error.contains("a NIC on network \"user\" cannot have bandwidth_mbps"), "{error}");
+}
+
+#[test]
+fn the_gateway_moves_only_when_its_node_cannot_route() {
+    let mut world = world();
+    let report = |world: &mut World, node: &str, ready: bool| {
+        let report = NetworkNode { node: Name::new(node).unwrap(), ready, reason: None };
+        let network_key = world.key::<Network>("app");
+        world.report(&network_key, &format!("nodes/{node}"), &report);
+        world.run();
+        world.get::<Network>("app").status.gateway.unwrap().node.map(|node| node.to_string())
+    };
+    assert_eq!(report(&mut world, "b", true), None, "an unused network needs none");
+    world.create::<Vm>("web", vm(json!({}))).unwrap();
+    assert_eq!(report(&mut world, "b", true).as_deref(), Some("b"));
+    assert_eq!(report(&mut world, "a", true).as_deref(), Some("b"));
+    assert_eq!(report(&mut world, "b", false).as_deref(), Some("a"));
+}
+
+#[test]
+fn a_floating_ip_outlives_its_vm_and_keeps_its_pool() {
+    let mut world = world();
+    let range = json!({"ranges": [{"first": "192.0.2.10", "last": "192.0.2.10"}]});
+    world.create::<AddressPool>("lan", range).unwrap();
+    world.create::<Vm>("web", vm(json!({}))).unwrap();
+    world.create::<FloatingIp>("web", json!({"vm": "web"})).unwrap();
+    assert!(
+        error_text(world.create::<FloatingIp>("more", json!({}))).contains("no address pool has")
+    );
+    assert_eq!(
+        verdict(&world, "203.0.113.9", "web", 80),
+        "tcp port 80 from 203.0.113.9 to web passes"
+    );
+    world.delete::<Vm>("web", true).unwrap();
+    world.run();
+    assert_eq!(world.get::<FloatingIp>("web").status.binding, None);
+    assert!(error_text(world.delete::<AddressPool>("lan", false)).contains("192.0.2.10"));
+}
+
+#[test]
+fn the_check_names_the_side_that_blocks() {
+    let mut world = world();
+    let rules = json!({"rules": [{"protocol": "tcp", "port": 5432, "group": "web"}]});
+    world.create::<SecurityGroup>("db", rules).unwrap();
+    let rules = json!({"rules": [{"direction": "egress", "protocol": "tcp", "group": "db"}]});
+    world.create::<SecurityGroup>("web", rules).unwrap();
+    for name in ["web", "db"] {
+        world.create::<Vm>(name, vm(json!({"security_groups": [name]}))).unwrap();
+    }
+    assert!(verdict(&world, "web", "db", 5432).ends_with("passes"));
+    assert!(verdict(&world, "web", "db", 22).contains("no ingress rule"));
+    assert!(verdict(&world, "web", "203.0.113.9", 443).contains("no egress rule"));
+    assert!(verdict(&world, "db", "203.0.113.9", 443).ends_with("passes"));
+    assert!(verdict(&world, "203.0.113.9", "db", 5432).contains("no floating IP"));
+}
+
+#[test]
+fn addresses_and_rules_count_against_quotas() {
+    let mut world = world();
+    let limits = json!({"hard": {"addresses": 1, "security_rules": 1}});
+    world.create::<Quota>("project.default", limits).unwrap();
+    world.create::<Vm>("one", vm(json!({}))).unwrap();
+    assert!(error_text(world.create::<Vm>("two", vm(json!({})))).contains("1 address"));
+    let rules = json!({"rules": [{"protocol": "tcp"}, {"protocol": "udp"}]});
+    assert!(error_text(world.create::<SecurityGroup>("web", rules)).contains("1 security rule"));
+}

@@ -1,0 +1,165 @@
+//! Isolation on managed networks: tenants, spoofing, security groups and the nodes themselves.
+
+use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
+use std::time::Duration;
+
+use novacron_lab::StandInGuest;
+
+use super::fixture::{OUTSIDE, Site, answer, ask, greet, serve, words};
+use crate::support::daemon::{Daemon, TIMEOUT, eventually};
+
+/// Receives datagrams on port 9.
+fn sink(guest: &StandInGuest) -> UdpSocket {
+    guest.netns.enter(|| UdpSocket::bind("0.0.0.0:9")).unwrap()
+}
+
+fn send(guest: &StandInGuest, source: &str, to: &str, text: &str) {
+    let socket = guest.netns.enter(|| UdpSocket::bind((source, 0))).unwrap();
+    socket.set_broadcast(true).unwrap();
+    socket.send_to(text.as_bytes(), (to, 9)).unwrap();
+}
+
+/// The datagrams that arrive before the one that says `end`.
+fn received(socket: &UdpSocket) -> Vec<String> {
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut buffer = [0; 64];
+    let next = || {
+        let length = socket.recv(&mut buffer).unwrap();
+        Some(String::from_utf8_lossy(&buffer[..length]).into_owned()).filter(|text| text != "end")
+    };
+    std::iter::from_fn(next).collect()
+}
+
+#[test]
+fn tenants_with_the_same_subnet_exchange_no_packet() {
+    let mut site = Site::start();
+    let (red, blue) = (site.add_tenant("red"), site.add_tenant("blue"));
+    let red_web = site.guest(&red, "web", "a", "--ip 10.10.0.5");
+    let red_db = site.guest(&red, "db", "b", "--ip 10.10.0.6");
+    let blue_web = site.guest(&blue, "web", "a", "--ip 10.10.0.5 --allow-address 0.0.0.0/0");
+    let blue_db = site.guest(&blue, "db", "b", "--ip 10.10.0.6");
+    serve(&red_db.netns, 80, "red");
+    serve(&blue_db.netns, 80, "blue");
+    assert_eq!(answer(&red_web, red_db.address, 80), "red sees 10.10.0.5");
+    assert_eq!(answer(&blue_web, blue_db.address, 80), "blue sees 10.10.0.5");
+
+    let inbox = sink(&red_db);
+    let field =
+        |guest: &StandInGuest, name: &str| guest.port["spec"][name].as_str().unwrap().to_owned();
+    let (victim_mac, host_address) = (field(&red_db, "mac"), field(&red_db, "host_address"));
+    let aim = format!("ip neigh replace 10.10.0.6 lladdr {victim_mac} dev eth0");
+    blue_web.netns.run(&aim).unwrap();
+    for to in ["10.10.0.6", "10.10.0.255", host_address.as_str()] {
+        send(&blue_web, "10.10.0.5", to, "from the other tenant");
+    }
+    red_web.netns.run("ip address add 10.10.0.77/24 dev eth0").unwrap();
+    send(&red_web, "10.10.0.77", "10.10.0.6", "with a forged IP address");
+    red_web.netns.run(&format!("ip link set eth0 address 52:00:00:00:00:01; {aim}")).unwrap();
+    send(&red_web, "10.10.0.5", "10.10.0.6", "with a forged MAC address");
+    red_web.netns.run(&format!("ip link set eth0 address {}", field(&red_web, "mac"))).unwrap();
+    send(&red_web, "10.10.0.5", "10.10.0.6", "end");
+    assert_eq!(received(&inbox), [""; 0]);
+
+    site.run(&format!("--project {red} set web --allow-address 10.10.0.77"));
+    inbox.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+    eventually("an allowed address to pass", || {
+        send(&red_web, "10.10.0.77", "10.10.0.6", "allowed");
+        inbox.recv(&mut [0; 64]).is_ok()
+    });
+
+    greet(site.lab().enter(OUTSIDE, || TcpListener::bind("0.0.0.0:80")).unwrap(), "outside");
+    assert!(answer(&red_db, Ipv4Addr::new(10, 89, 0, 4), 80).starts_with("outside sees 10.89.0."));
+    for node in 1..=3 {
+        let address = Ipv4Addr::new(10, 89, 0, node);
+        let connects = red_db.netns.enter(|| {
+            std::net::TcpStream::connect_timeout(
+                &(address, 7600).into(),
+                Duration::from_millis(500),
+            )
+        });
+        assert!(connects.is_err(), "a guest reached the API at {address}");
+    }
+}
+
+#[test]
+fn security_groups_decide_as_the_check_says() {
+    let mut site = Site::start();
+    site.run("network create app --subnet 10.10.0.0/24 --subnet fd10::/64");
+    site.run("security-group create db --allow tcp:5432:from=group:web");
+    site.run("security-group create web --allow tcp:80 --allow tcp:22:from=group:admin");
+    let db = site.guest("default", "db", "a", "--security-group db");
+    let guests = [
+        ("near", site.guest("default", "near", "a", "--security-group web")),
+        ("far", site.guest("default", "far", "b", "--security-group web")),
+        ("other", site.guest("default", "other", "a", "")),
+    ];
+    for port in [5432, 6000] {
+        serve(&db.netns, port, "db");
+    }
+    let agree = |site: &Site, port: u16, expected: [bool; 3]| {
+        for ((name, guest), passes) in guests.iter().zip(expected) {
+            let what = format!("{name} to port {port} to be {passes}");
+            eventually(&what, || ask(guest, db.address, port).is_some() == passes);
+            let check = site.api.cli(&words(&format!("network check {name} db --port {port}")));
+            assert_eq!(check.status.success(), passes, "{what}");
+        }
+    };
+    agree(&site, 5432, [true, true, false]);
+    agree(&site, 6000, [false, false, false]);
+    let ipv6: IpAddr = db.port["spec"]["ipv6"].as_str().unwrap().parse().unwrap();
+    assert!(answer(&guests[1].1, ipv6, 5432).starts_with("db sees fd10::"));
+    assert_eq!(ask(&guests[2].1, ipv6, 5432), None);
+
+    site.run("security-group allow db tcp:6000-6010:from=10.10.0.0/24");
+    agree(&site, 6000, [true, true, true]);
+    site.run("security-group allow web tcp:5432:to=group:db");
+    agree(&site, 6000, [false, false, true]);
+    agree(&site, 5432, [true, true, false]);
+    let shown = site.run("network check far db --port 5432");
+    assert!(shown.contains("rule tcp:5432:from=group:web of security group \"db\""), "{shown}");
+}
+
+#[test]
+fn a_filtered_bridge_network_applies_security_groups() {
+    let mut site = Site::start();
+    let setup = "ip link add br-lan up type bridge; ip address add 10.20.0.1/24 dev br-lan";
+    site.lab().shell("a", setup).unwrap();
+    site.run("network create app --bridge br-lan --filter");
+    site.run("security-group create web --allow tcp:80");
+    let web = site.guest("default", "web", "a", "--ip 10.20.0.5 --security-group web");
+    serve(&web.netns, 80, "web");
+    serve(&web.netns, 81, "web");
+    assert_eq!(site.wait_for_answer("a", web.address.into(), 80), "web sees 10.20.0.1");
+    assert_eq!(site.ask_from("a", web.address.into(), 81), None);
+    greet(site.lab().enter("a", || TcpListener::bind("10.20.0.1:80")).unwrap(), "lan");
+    assert_eq!(answer(&web, Ipv4Addr::new(10, 20, 0, 1), 80), "lan sees 10.20.0.5");
+}
+
+#[test]
+fn parallel_creates_get_different_addresses_until_the_subnet_is_exhausted() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut daemon = Daemon::stopped(&dir.path().join("data"), &["--sim", "3"]);
+    daemon.up();
+    let daemon = &daemon;
+    let create = |name: &str, network: &str| {
+        let line = format!("create {name} --cpus 1 --memory 32MiB --network {network} --no-wait");
+        daemon.run(&words(&line));
+    };
+    daemon.run(&words("network create app --subnet 10.10.0.0/24"));
+    std::thread::scope(|scope| {
+        for number in 0..200 {
+            scope.spawn(move || create(&format!("vm{number}"), "app"));
+        }
+    });
+    let ports = daemon.json(&["port", "list"]);
+    let addresses =
+        ports.as_array().unwrap().iter().map(|port| port["spec"]["ipv4"].as_str().unwrap());
+    assert_eq!(addresses.collect::<std::collections::BTreeSet<_>>().len(), 200);
+
+    daemon.run(&words("network create tiny --subnet 10.11.0.0/29"));
+    for number in 0..5 {
+        create(&format!("small{number}"), "tiny");
+    }
+    let message = daemon.fails_with(4, &words("create late --network tiny"));
+    assert!(message.contains("network \"tiny\" has no free address"), "{message}");
+}

@@ -1,0 +1,143 @@
+//! Floating IPs, forwards, limits, failures and drift on managed networks.
+
+use std::io::{Read, Write};
+use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream};
+
+use super::fixture::{OUTSIDE, SUBNET, Site, answer, ask, greet, serve, words};
+use crate::support::daemon::{eventually, list_dir, processes, signal};
+
+const OUTSIDE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 89, 0, 4);
+
+fn site_with_network() -> Site {
+    let mut site = Site::start();
+    site.run(&format!("network create app --subnet {SUBNET}"));
+    greet(site.lab().enter(OUTSIDE, || TcpListener::bind("0.0.0.0:80")).unwrap(), "outside");
+    site
+}
+
+#[test]
+fn floating_ips_and_forwards_lead_to_their_vms() {
+    let mut site = site_with_network();
+    let web = site.guest("default", "web", "a", "");
+    let db = site.guest("default", "db", "b", "--port 8080:80 --port 0.0.0.0:7600:80");
+    serve(&web.netns, 80, "web");
+    serve(&db.netns, 80, "db");
+    let address = site.floating_ip("default", "web");
+    assert_eq!(site.wait_for_answer(OUTSIDE, address, 80), "web sees 10.89.0.4");
+    assert_eq!(answer(&web, OUTSIDE_ADDRESS, 80), format!("outside sees {address}"));
+    assert!(answer(&db, address, 80).starts_with("web sees"));
+    assert_eq!(answer(&web, address, 80), format!("web sees {address}"));
+    assert_eq!(site.ask_from(OUTSIDE, address, 7600), None, "the gateway's own API");
+
+    site.run("floating-ip set web --forward 2222:db:80");
+    assert_eq!(site.wait_for_answer(OUTSIDE, address, 2222), "db sees 10.89.0.4");
+    site.run("floating-ip detach web");
+    let lab = &*site.lab();
+    let connect =
+        || TcpStream::connect_timeout(&(address, 80).into(), std::time::Duration::from_secs(1));
+    eventually("the detached address to close", || lab.enter(OUTSIDE, connect).is_err());
+    site.run("floating-ip attach db web");
+    assert_eq!(site.wait_for_answer(OUTSIDE, address, 80), "db sees 10.89.0.4");
+
+    let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    assert!(site.wait_for_answer("b", loopback, 8080).starts_with("db sees 198.19."));
+    let health = site
+        .lab()
+        .shell(OUTSIDE, "curl -sk --noproxy '*' -w %{http_code} https://10.89.0.2:7600/healthz");
+    assert!(health.unwrap().ends_with("200"), "a forward took over the node's API port");
+}
+
+#[test]
+fn traffic_outlives_daemons_and_the_gateway() {
+    let mut site = site_with_network();
+    let guests = ["a", "b", "c"].map(|node| (node, site.guest("default", node, node, "")));
+    let gateway_of = |network: &serde_json::Value| {
+        network["status"]["gateway"]["node"].as_str().map(str::to_owned)
+    };
+    let show = words("network show app");
+    let gateway =
+        gateway_of(&site.api.until(&show, "a gateway", |it| gateway_of(it).is_some())).unwrap();
+    let (survivor, web) = guests.iter().find(|(node, _)| *node != gateway).unwrap();
+    let (_, neighbour) = guests.iter().find(|(node, _)| *node == gateway).unwrap();
+    serve(&web.netns, 80, "web");
+    let address = site.floating_ip("default", survivor);
+    site.wait_for_answer(OUTSIDE, address, 80);
+    answer(neighbour, web.address, 80);
+
+    for node in ["a", "b", "c"] {
+        site.lab().kill(node).unwrap();
+    }
+    assert!(ask(neighbour, web.address, 80).is_some() && ask(web, OUTSIDE_ADDRESS, 80).is_some());
+    assert!(site.ask_from(OUTSIDE, address, 80).is_some());
+    let data = site.lab().data(survivor).display().to_string();
+    let holders = processes(&[&data, "namespace-holder"]);
+    for node in ["a", "b", "c"] {
+        site.lab().start(node).unwrap();
+    }
+    for node in ["a", "b", "c"] {
+        site.lab().ready(node).unwrap();
+    }
+    assert!(ask(neighbour, web.address, 80).is_some());
+    assert_eq!(processes(&[&data, "namespace-holder"]), holders, "the namespace was adopted");
+
+    let observer = site.cluster.node(survivor);
+    let failed = gateway_of(&observer.json(&show)).unwrap();
+    assert_ne!(failed, *survivor, "a restart moved the gateway");
+    site.lab().cut(&[&failed]).unwrap();
+    observer.until(&show, "another gateway", |it| gateway_of(it).is_some_and(|new| new != failed));
+    assert_eq!(answer(web, OUTSIDE_ADDRESS, 80), format!("outside sees {address}"));
+    assert_eq!(site.wait_for_answer(OUTSIDE, address, 80), "web sees 10.89.0.4");
+}
+
+#[test]
+fn drift_is_repaired_and_deletion_leaves_nothing() {
+    let mut site = site_with_network();
+    let docker =
+        "iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER; iptables -P FORWARD DROP";
+    let inventory = "ip -brief link | cut -d' ' -f1; nft list tables; iptables -S";
+    let before = ["a", "b", "c"]
+        .map(|node| site.lab().shell(node, &format!("{docker}; {inventory}")).unwrap());
+    site.run("security-group create web --allow tcp:80");
+    let web = site.guest("default", "web", "a", "--security-group web");
+    let client = site.guest("default", "client", "b", "");
+    serve(&web.netns, 80, "web");
+    serve(&web.netns, 81, "web");
+    let address = site.floating_ip("default", "web");
+    site.wait_for_answer(OUTSIDE, address, 80);
+
+    let data = site.lab().data("a").display().to_string();
+    site.lab().shell_at_port(&web.port, "nft flush ruleset; ip link delete vx0").unwrap();
+    for pid in processes(&[&data, "/networks/"]) {
+        signal(pid, rustix::process::Signal::KILL);
+    }
+    assert!(answer(&client, web.address, 80).starts_with("web sees"));
+    assert_eq!(ask(&client, web.address, 81), None);
+    eventually("DNS", || web.netns.run("busybox nslookup -type=a client 10.10.0.1").is_ok());
+
+    site.run("floating-ip delete web --yes");
+    site.run("delete web client --yes");
+    site.run("network delete app --yes");
+    let lab = &*site.lab();
+    for (node, before) in ["a", "b", "c"].into_iter().zip(before) {
+        eventually(&format!("a clean node {node}"), || {
+            lab.shell(node, inventory).unwrap() == before
+                && list_dir(&lab.data(node).join("networks")).is_empty()
+        });
+    }
+    assert_eq!(processes(&[&data, "/networks/"]), [0; 0]);
+}
+
+#[test]
+fn a_bandwidth_limit_drops_what_exceeds_it() {
+    const TOTAL: usize = 4_000_000;
+    let mut site = site_with_network();
+    let limited = site.guest("default", "limited", "a", "--bandwidth 8Mbit");
+    let sender = site.guest("default", "sender", "a", "");
+    let listener = limited.netns.enter(|| TcpListener::bind("0.0.0.0:80")).unwrap();
+    let started = std::time::Instant::now();
+    let mut stream = sender.netns.enter(|| TcpStream::connect((limited.address, 80))).unwrap();
+    std::thread::spawn(move || stream.write_all(&vec![0; TOTAL]));
+    let count = listener.accept().unwrap().0.read_to_end(&mut Vec::new()).unwrap();
+    // The first second's worth passes as a burst. A slow machine only takes longer.
+    assert!(count == TOTAL && started.elapsed().as_secs() >= 2, "{:?}", started.elapsed());
+}
