@@ -1,8 +1,11 @@
 //! VM and node metrics for REST, GraphQL and Prometheus: the gateway's readings plus capacities.
 
+mod remote;
+
 use novacron_model::monitoring::metrics::{
     MetricHistory, MetricSeries, MetricSummary, MetricSummaryList, POINTS, Reading, STEP,
 };
+use novacron_model::monitoring::query::Projects;
 use novacron_model::{Bytes, Error, Name, Node, Object, Seconds, Time, Vm};
 use novacron_store::object;
 
@@ -55,7 +58,21 @@ pub async fn of_vms(
     let readings = api.gateway.vm_readings(&vms).await;
     let pairs = vms.iter().zip(readings);
     let items = pairs.map(|(vm, reading)| summary(&vm.meta.name, size_of_vm(vm), reading));
-    Ok(MetricSummaryList { step: Seconds(STEP), items: items.collect::<ApiResult<_>>()? })
+    let mut items = items.collect::<ApiResult<Vec<_>>>()?;
+    let mut missing = Vec::new();
+    for (vm, item) in vms.iter().zip(&mut items) {
+        let runs = vm.status.runtime.as_ref().is_some_and(|runtime| runtime.pid.is_some());
+        let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
+        if runs
+            && item.now.is_none()
+            && node.is_some_and(|it| !api.config.nodes.serves(it.as_str()))
+        {
+            missing.push(item);
+        }
+    }
+    let projects = Projects::Only(project.map(str::to_owned).into_iter().collect());
+    remote::complete(api, "vm", projects, missing).await;
+    Ok(MetricSummaryList { step: Seconds(STEP), items })
 }
 
 /// The latest metrics of all nodes.
@@ -64,7 +81,11 @@ pub async fn of_nodes(api: &Api) -> ApiResult<MetricSummaryList> {
     let readings = api.gateway.node_readings(&nodes).await;
     let pairs = nodes.iter().zip(readings);
     let items = pairs.map(|(node, reading)| summary(&node.meta.name, size_of_node(node), reading));
-    Ok(MetricSummaryList { step: Seconds(STEP), items: items.collect::<ApiResult<_>>()? })
+    let mut items = items.collect::<ApiResult<Vec<_>>>()?;
+    let mut missing: Vec<&mut MetricSummary> = items.iter_mut().collect();
+    missing.retain(|item| item.now.is_none() && !api.config.nodes.serves(item.name.as_str()));
+    remote::complete(api, "node", Projects::All, missing).await;
+    Ok(MetricSummaryList { step: Seconds(STEP), items })
 }
 
 /// Parses the `since` parameter.
