@@ -118,7 +118,9 @@ impl Driver {
         let round: Vec<Key> = self.sweep.drain(..ROUND.min(self.sweep.len())).collect();
         let state = self.store.snapshot();
         let spans: Vec<Span> = round.iter().map(|key| planner_span(&state, key)).collect();
+        let started = std::time::Instant::now();
         let plans = self.planners.round(&state, &round, self.clock.now());
+        metrics::histogram!("novacron_scheduler_round_seconds").record(started.elapsed());
         let mut commits = Vec::new();
         for ((key, plan), span) in round.iter().zip(plans).zip(spans) {
             if let Some(wake) = plan.wake {

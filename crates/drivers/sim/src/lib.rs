@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{BoxStream, StreamExt};
+use novacron_model::monitoring::details::GuestDetails;
 use novacron_model::monitoring::metrics::Counters;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
@@ -219,6 +220,11 @@ impl Affinity for SimHypervisor {
 impl Metrics for SimHypervisor {
     async fn totals(&self, handle: &Handle) -> Result<Option<Counters>> {
         Ok(self.world.guest_totals(handle))
+    }
+
+    async fn details(&self, handles: &[Handle]) -> Vec<(Uuid, GuestDetails)> {
+        let measure = |it: &Handle| Some((it.uid, metrics::details(self.world.guest_totals(it)?)));
+        handles.iter().filter_map(measure).collect()
     }
 }
 

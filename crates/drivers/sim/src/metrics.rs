@@ -4,6 +4,7 @@
 use std::f64::consts::TAU;
 use std::time::Duration;
 
+use novacron_model::monitoring::details::{DiskDetails, GuestDetails, NicDetails};
 use novacron_model::monitoring::metrics::{Counters, DiskCounters, NetworkCounters};
 use novacron_model::units::Bytes;
 use tokio::time::Instant;
@@ -57,6 +58,29 @@ pub fn of_guest(uid: Uuid, cpus: u32, memory: Bytes, time: Duration) -> Counters
             received: whole((8.0 + 500.0 * network) * 1024.0 * slow),
             sent: whole((4.0 + 1500.0 * network) * 1024.0 * fast),
         }),
+    }
+}
+
+/// Attributes all I/O of a guest to the disk `root` and to the first NIC, with fixed latencies.
+pub fn details(totals: Counters) -> GuestDetails {
+    let disk = |counters: DiskCounters| DiskDetails {
+        serial: "root".to_owned(),
+        counters,
+        read_time: Duration::from_micros(300 * counters.reads),
+        write_time: Duration::from_micros(800 * counters.writes),
+        ..DiskDetails::default()
+    };
+    let nic = |bytes: NetworkCounters| NicDetails {
+        bytes,
+        packets: NetworkCounters { received: bytes.received / 1000, sent: bytes.sent / 1000 },
+        ..NicDetails::default()
+    };
+    GuestDetails {
+        totals,
+        cpu_waits: totals.cpu.iter().map(|cpu| *cpu / 100).collect(),
+        disks: totals.disk.into_iter().map(disk).collect(),
+        nics: totals.network.into_iter().map(nic).collect(),
+        ..GuestDetails::default()
     }
 }
 
