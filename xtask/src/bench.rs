@@ -31,6 +31,7 @@ mod snapshot;
 mod start;
 mod stored;
 mod tenants;
+mod tsdb;
 
 use anyhow::Result;
 
@@ -109,6 +110,9 @@ pub fn run(args: &Args) -> Result<()> {
     }
     if wanted("metrics") || wanted("figures") {
         metrics::measure(&mut report)?;
+    }
+    if wanted("tsdb") {
+        tsdb::measure(&mut report)?;
     }
     if wanted("console") {
         console::measure(&mut report)?;

@@ -9,6 +9,7 @@ mod backup;
 mod cluster;
 mod compute;
 mod identity;
+mod metrics;
 mod migration;
 mod monitoring;
 mod network;

@@ -1,0 +1,84 @@
+//! The Prometheus HTTP API with `promtool`, with Grafana's requests, and for tenants.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+
+use super::fixture::{assert_isolated, get, run, start, tenant, wait_for};
+use crate::identity::tenants::call;
+use crate::support::daemon::run_on_host;
+
+#[test]
+fn promtool_and_the_requests_of_grafana_work_unchanged() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = start(dir.path(), "");
+    tenant(&daemon, "own", "web");
+    tenant(&daemon, "other", "db");
+    let token = daemon.json(&["token", "create", "grafana"])["secret"].as_str().unwrap().to_owned();
+    wait_for(&daemon, "count(count_over_time(novacron_vm_cpus[1m]) > 2) == 2");
+    let url = daemon.base_url().replace("://", &format!("://token:{token}@"));
+    let promtool = |args: &[&str]| run_on_host("promtool", &[&["query"], args].concat());
+    for (output, expected) in [
+        (promtool(&["instant", &url, "sum(novacron_vm_cpus)"]), "{} => 2 @"),
+        (promtool(&["instant", &url, "1/0"]), "scalar: +Inf @"),
+        (promtool(&["range", "--step=1s", &url, "novacron_vm_cpus"]), "vm=\"web\"} =>\n1 @"),
+        (promtool(&["series", "--match=novacron_vm_cpus", &url]), "vm=\"db\"}"),
+        (promtool(&["labels", &url, "vm"]), "db\nweb\n"),
+    ] {
+        assert!(output.contains(expected), "{expected}: {output}");
+    }
+
+    let api = |path: &str, params: &[&str]| -> Value {
+        let text = get(&format!("{}/api/v1/{path}", daemon.base_url()), &token, params);
+        serde_json::from_str(&text).unwrap_or_else(|_| panic!("{path}: {text}"))
+    };
+    assert_eq!(api("query", &["query=1+1", "time=4"])["data"]["result"], json!([4.0, "2"]));
+    assert!(api("status/buildinfo", &[])["data"]["version"].is_string());
+    assert_eq!(api("metadata", &[])["data"]["novacron_vm_cpus"][0]["type"], "gauge");
+    let own = r#"match[]=novacron_vm_cpus{project="own"}"#;
+    assert_eq!(api("label/vm/values", &[own])["data"], json!(["web"]));
+    assert_eq!(api("labels", &[own])["data"], json!(["__name__", "project", "vm"]));
+    let yesterday = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() - 86_400;
+    assert_eq!(api("label/vm/values", &[&format!("end={yesterday}")])["data"], json!([]));
+    for (query, error_type) in [
+        ("query=sum(", "bad_data"),
+        ("query=histogram_avg(x)", "bad_data"),
+        ("query=novacron_vm_cpus + on () novacron_vm_cpus", "execution"),
+        ("query=max_over_time(vector(1)[10y:1ms])", "execution"),
+    ] {
+        assert_eq!(api("query", &[query])["errorType"], error_type, "{query}");
+    }
+    let anonymous = get(&format!("{}/api/v1/query", daemon.base_url()), "", &["query=1"]);
+    assert!(anonymous.contains("unauthenticated"), "{anonymous}");
+
+    let exposition = dir.path().join("exposition");
+    std::fs::write(&exposition, get(&(daemon.base_url() + "/metrics"), &token, &[])).unwrap();
+    let check = format!("promtool check metrics < {} 2>&1; true", exposition.display());
+    assert!(!run_on_host("sh", &["-c", &check]).contains("error"));
+    assert!(std::fs::read_to_string(exposition).unwrap().contains("novacron_pool_free_bytes{"));
+}
+
+#[test]
+fn a_tenant_sees_only_the_series_of_their_project_since_its_creation() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = start(dir.path(), "");
+    // The name belonged to another tenant before.
+    tenant(&daemon, "own", "old-secret");
+    wait_for(&daemon, r#"count_over_time(novacron_vm_cpus{vm="old-secret"}[1m]) > 1"#);
+    run(&daemon, "--project own delete old-secret --force --yes");
+    wait_for(&daemon, r#"absent({project="own"})"#);
+    run(&daemon, "project delete own --yes");
+
+    let token = tenant(&daemon, "own", "web");
+    tenant(&daemon, "other", "secret");
+    wait_for(&daemon, "count(count_over_time(novacron_vm_cpus[1m]) > 2 and novacron_vm_cpus) == 2");
+    assert_isolated(&daemon, &token);
+    let query =
+        "{ metricsQuery(query: \"novacron_vm_cpus\") { series { labels points { value } } } }";
+    let response = call(&daemon, &token, "POST /graphql", &json!({ "query": query }));
+    let labels = json!({ "__name__": "novacron_vm_cpus", "project": "own", "vm": "web" });
+    assert_eq!(
+        serde_json::from_str::<Value>(&response).unwrap()["data"]["metricsQuery"]["series"],
+        json!([{ "labels": labels, "points": [{ "value": "1" }] }])
+    );
+}

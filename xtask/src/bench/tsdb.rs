@@ -1,0 +1,28 @@
+//! The metrics store against Prometheus, on the same samples.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use super::report::Report;
+use crate::tidy::root;
+
+pub fn measure(report: &mut Report) -> Result<()> {
+    let cargo = Command::new(env!("CARGO"))
+        .args(["run", "--quiet", "--release", "--package", "novacron-tsdb", "--example", "compare"])
+        .current_dir(root())
+        .output()?;
+    ensure!(cargo.status.success(), "compare: {}", String::from_utf8_lossy(&cargo.stderr));
+    let result: Value = serde_json::from_slice(&cargo.stdout)?;
+    let pair = |both: &Value| both[0].as_f64().zip(both[1].as_f64()).context("no measurement");
+    let (ours, theirs) = pair(&result["bytes"])?;
+    let details = format!("{ours:.2} and {theirs:.2} bytes, with indexes");
+    report.at_most("bytes per sample, against Prometheus", ours / theirs, 1.0, "×", &details);
+    let queries = result["queries"].as_array().context("no queries")?;
+    let times = queries.iter().map(|query| pair(&query["ms"])).collect::<Result<Vec<_>>>()?;
+    let worst = times.iter().map(|(ours, theirs)| ours / theirs).fold(0.0, f64::max);
+    let details = format!("the worst of {} queries", times.len());
+    report.at_most("range-query time, against Prometheus", worst, 1.0, "×", &details);
+    Ok(())
+}
