@@ -3,7 +3,7 @@
 //! The detector derives several signals from a series: its value, its level and variability over
 //! windows, its difference from the daily and weekly profiles, and the distance of its recent shape
 //! from known shapes. Each signal has a model of its own extremes. A sample is anomalous if one of
-//! the signals reaches a value that is expected less than once in many thousand samples.
+//! the signals reaches a value that is not expected even once in a history of this length.
 
 mod profile;
 mod shapes;
@@ -21,8 +21,10 @@ use tail::Extremes;
 pub const WARM_UP: usize = 4 * tail::BLOCK;
 /// The score from which a sample is anomalous.
 pub const THRESHOLD: f64 = 0.5;
-/// The decimal logarithm of the return period, in samples, that has the score `THRESHOLD`.
-const THRESHOLD_RARITY: f64 = 5.0;
+/// The rarity that has the score `THRESHOLD`: once in two histories.
+const THRESHOLD_RARITY: f64 = 3.3;
+/// The rarity that justifies an alert when thousands of series are watched: once in 20 histories.
+pub const ALERT_RARITY: f64 = 4.3;
 /// The lengths in samples of the windows of the signals.
 const WINDOWS: [usize; 4] = [1, 4, 16, 64];
 /// Anomalous samples that are at most this far apart belong to one anomaly.
@@ -66,6 +68,9 @@ pub struct Verdict {
     pub score: f64,
     /// Whether the sample begins or continues an anomaly.
     pub anomalous: bool,
+    /// The decimal logarithm of the number of samples in which such a sample is expected once, in
+    /// thousandths of the history. 0 for an ordinary sample.
+    pub rarity: f64,
     /// The most unusual aspect.
     pub kind: Kind,
     pub expected: f64,
@@ -196,11 +201,13 @@ impl Detector {
         let profiles = [0, 1].map(|index| self.seasons[index].profile.observe(sample));
         let [lower, expected, upper] = self.expected_range(sample.value, profiles);
         let (rarity, kind) = self.rarest_signal(sample.value, profiles);
-        let rarity = if self.count > WARM_UP { rarity } else { 0.0 };
+        // The longer a series has been normal, the less likely a fault is at any one sample.
+        let history = 1.0 + self.count.min(tail::MEMORY) as f64 / 1000.0;
+        let rarity = if self.count > WARM_UP { (rarity - history.log10()).max(0.0) } else { 0.0 };
         let anomalous = rarity >= THRESHOLD_RARITY;
         let is_new = self.last_report.is_new(rarity, self.count);
         let score = if is_new { rarity / (rarity + THRESHOLD_RARITY) } else { 0.0 };
-        Some(Verdict { score, anomalous, kind, expected, lower, upper })
+        Some(Verdict { score, anomalous, rarity, kind, expected, lower, upper })
     }
 
     /// The lower bound, the expected value and the upper bound before `value` is learned.

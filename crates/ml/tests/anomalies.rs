@@ -1,6 +1,6 @@
 //! The detector and the ranking of causes, on generated series.
 
-use novacron_ml::anomaly::{Detector, Kind, THRESHOLD, Verdict, WARM_UP};
+use novacron_ml::anomaly::{ALERT_RARITY, Detector, Kind, THRESHOLD, Verdict, WARM_UP};
 use novacron_ml::cause::{Source, Suspect, rank};
 use novacron_ml::synthetic::{Load, Random};
 use novacron_ml::{MINUTE, Sample};
@@ -20,7 +20,11 @@ fn verdicts(samples: &[Sample]) -> Vec<Verdict> {
 
 fn alarms(samples: &[Sample]) -> Vec<usize> {
     let verdicts = verdicts(samples);
-    (0..verdicts.len()).filter(|index| verdicts[*index].score >= THRESHOLD).collect()
+    (0..verdicts.len())
+        .filter(|index| {
+            verdicts[*index].score >= THRESHOLD && verdicts[*index].rarity >= ALERT_RARITY
+        })
+        .collect()
 }
 
 #[test]
@@ -45,7 +49,7 @@ fn a_level_shift_raises_one_alarm_and_becomes_normal() {
     let mut samples = noise(2000);
     samples[1000..].iter_mut().for_each(|sample| sample.value += 2.0);
     assert_eq!(alarms(&samples), [1000]);
-    assert!(verdicts(&samples)[1400..].iter().all(|verdict| !verdict.anomalous));
+    assert!(verdicts(&samples)[1400..].iter().all(|verdict| verdict.rarity < ALERT_RARITY));
 }
 
 #[test]

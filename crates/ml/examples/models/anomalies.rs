@@ -64,7 +64,7 @@ impl Run {
 
 fn report(runs: &[Run]) {
     let windows: usize = runs.iter().map(|run| run.windows.len()).sum();
-    let thresholds: Vec<f64> = (0..=60).map(|step| 0.35 + f64::from(step) * 0.005).collect();
+    let thresholds: Vec<f64> = (0..=60).map(|step| 0.4 + f64::from(step) * 0.005).collect();
     println!(
         "| profile | threshold | score | windows found | false alarms |\n|---|---|---|---|---|"
     );
@@ -138,17 +138,19 @@ fn inject(samples: &mut [Sample], kind: usize, random: &mut Random) {
 #[expect(clippy::unnecessary_wraps, reason = "all benchmarks have one signature")]
 pub fn generated() -> Result<()> {
     let mut random = Random::new(1);
-    let (mut runs, count) = (Vec::new(), 4032);
+    let mut runs = Vec::new();
     let started = Instant::now();
     for index in 0..180 {
+        let count = [1500, 4000, 4000, 12_000][random.index(4)];
         let mut samples = Load::random(&mut random).generate(&mut random, 5 * MINUTE, count);
-        let rows = [1000 + random.index(1000), 2600 + random.index(1200)];
+        let rows = [25, 65].map(|percent| count * (percent + random.index(30)) / 100);
         for (row, kind) in rows.into_iter().zip([index % 6, index / 6 % 6]) {
             inject(&mut samples[row..], kind, &mut random);
         }
-        runs.push(Run::new(&samples, rows.map(|row| row - 100..=row + 100).to_vec()));
+        runs.push(Run::new(&samples, rows.map(|row| row - count / 40..=row + count / 40).to_vec()));
     }
-    let micros = started.elapsed().as_secs_f64() * 1e6 / (runs.len() * count) as f64;
+    let micros = started.elapsed().as_secs_f64() * 1e6
+        / runs.iter().map(|run| run.scores.len()).sum::<usize>() as f64;
     report(&runs);
     println!("\n{micros:.1} µs per point");
     let mut alarms = 0;

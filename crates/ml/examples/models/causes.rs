@@ -4,7 +4,7 @@
 //! grows with the resource's utilization, or for a leak the host's used memory. One innocent VM
 //! raises its load at about the same time, and another one restarts.
 
-use novacron_ml::anomaly::Detector;
+use novacron_ml::anomaly::{ALERT_RARITY, Detector};
 use novacron_ml::cause::{Source, Suspect, rank};
 use novacron_ml::synthetic::{Load, Random};
 use novacron_ml::{MINUTE, Sample};
@@ -68,8 +68,10 @@ fn trial(fault: Fault, random: &mut Random) -> Option<bool> {
     let target: Vec<Sample> = (0..LENGTH).map(symptom).collect();
     // The daemon also ignores changes of memory below 2 %.
     let mut detector = Detector::new(if fault == Fault::MemoryLeak { 0.02 } else { 0.0 });
-    let anomalous: Vec<bool> =
-        target.iter().map(|it| detector.observe(*it).is_some_and(|it| it.anomalous)).collect();
+    let anomalous: Vec<bool> = target
+        .iter()
+        .map(|it| detector.observe(*it).is_some_and(|it| it.rarity >= ALERT_RARITY))
+        .collect();
     let found = (ONSET..LENGTH - 1).find(|index| anomalous[*index])?;
     let window = found - 60..=found + 1;
     let suspects: Vec<Suspect> = vms

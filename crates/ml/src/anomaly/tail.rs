@@ -11,7 +11,7 @@ pub const BLOCK: usize = 32;
 /// The number of peaks above the threshold.
 const PEAKS: usize = 10;
 /// Peaks are forgotten after this many samples: four weeks at one sample a minute.
-const MEMORY: usize = 40_320;
+pub const MEMORY: usize = 40_320;
 /// The prior is worth this many peaks, whose logarithmic excesses have this sum.
 const PRIOR_PEAKS: f64 = 2.0;
 const PRIOR_EXCESS: f64 = 0.15;
@@ -48,8 +48,8 @@ impl Tail {
     }
 
     /// The decimal logarithm of the return period of `value`, given the samples in memory.
-    fn rarity(&self, value: f64, samples: usize) -> f64 {
-        if value <= self.threshold {
+    fn rarity(&self, value: f64, samples: usize, resolution: f64) -> f64 {
+        if value <= self.threshold + resolution {
             return 0.0;
         }
         let relative = self.log_excess(value) / (self.excess + PRIOR_EXCESS);
@@ -112,7 +112,7 @@ impl Extremes {
         let mut rarity = 0.0_f64;
         for (tail, sign) in [(Some(&mut self.upper), 1.0), (self.lower.as_mut(), -1.0)] {
             let Some(tail) = tail else { continue };
-            rarity = rarity.max(tail.rarity(sign * value, samples));
+            rarity = rarity.max(tail.rarity(sign * value, samples, resolution));
             tail.pending[0] = tail.pending[0].max(sign * value);
             if self.count.is_multiple_of(self.block) {
                 let block = (self.count / self.block) as u32;
