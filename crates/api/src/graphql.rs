@@ -15,6 +15,7 @@ mod metrics;
 mod mutation;
 mod network_check;
 mod placement;
+mod predictions;
 mod query;
 mod subscription;
 mod traces;

@@ -11,6 +11,7 @@ mod network_check;
 mod operation;
 mod paths;
 mod placement;
+mod predictions;
 mod rest;
 pub(crate) mod schemas;
 mod sessions;
@@ -33,6 +34,7 @@ pub fn document() -> Value {
     history::add(&mut all);
     placement::add(&mut all);
     network_check::add(&mut all);
+    predictions::add(&mut all);
     autoscaling::add(&mut all);
     rest::add(&mut all);
     sessions::add(&mut all);

@@ -14,6 +14,7 @@ pub mod objects;
 pub mod params;
 pub mod payload;
 pub mod placement;
+pub mod predictions;
 pub mod sessions;
 pub mod streams;
 pub mod system;
@@ -59,6 +60,7 @@ pub fn routes() -> Router<Arc<Api>> {
         .route("/v1/cluster", get(system::cluster))
         .route("/v1/cluster/activate", post(version::activate))
         .route("/v1/cluster/balance", get(placement::balance).post(placement::apply_balance))
+        .route("/v1/cluster/rebalancer", get(placement::rebalancer).put(placement::put_rebalancer))
         .route("/v1/cluster/key", get(system::data_key))
         .route("/v1/cluster/key/rotate", post(system::rotate_data_key))
         .route("/v1/system", get(system::system))
@@ -115,6 +117,11 @@ fn resource_metrics() -> Router<Arc<Api>> {
     Router::new()
         .merge(crate::prometheus::routes())
         .route("/v1/metrics/query", get(metrics::query))
+        .route("/v1/anomalies", get(predictions::get_anomalies))
+        .route("/v1/anomalies/detect", post(predictions::post_detection))
+        .route("/v1/forecasts", post(predictions::post_forecast))
+        .route("/v1/cluster/capacity-plan", get(predictions::get_capacity))
+        .route("/v1/projects/{project}/recommendations", get(predictions::get_recommendations))
         .route("/v1/node-metrics", get(metrics::nodes))
         .route("/v1/projects/{project}/load-balancers/{name}/traffic", get(traffic::show))
         .route("/v1/nodes/{name}/metrics", get(metrics::node))

@@ -96,6 +96,7 @@ enum VerbCommand {
     RunBackupPolicy,
     RunDrPlan(DrMode, DrRequest),
     UnlockUser,
+    TrainModel,
     TestAlertRoute,
     RetryScalingGroup,
     CancelTask,
@@ -138,6 +139,7 @@ impl VerbCommand {
             (Member::KIND, "promote") => Ok(Self::Member(member::promote)),
             (Member::KIND, "demote") => Ok(Self::Member(member::demote)),
             (User::KIND, "reset-password") => Ok(Self::ResetPassword(body::strict(body)?)),
+            (novacron_model::Model::KIND, "train") => Ok(Self::TrainModel),
             (User::KIND, "unlock") => Ok(Self::UnlockUser),
             (AlertRoute::KIND, "test") => Ok(Self::TestAlertRoute),
             (novacron_model::ScalingGroup::KIND, "retry") => Ok(Self::RetryScalingGroup),
@@ -185,6 +187,10 @@ impl VerbCommand {
             Self::TestAlertRoute => {
                 let route = object::expect::<AlertRoute>(request.state, scope, name)?;
                 Ok(novacron_control::monitoring::route::test(request, &route)?)
+            }
+            Self::TrainModel => {
+                let model = object::expect(request.state, None, name)?;
+                Ok(novacron_control::learned_model::train(request, &model)?)
             }
             Self::UnlockUser => {
                 let user = object::expect::<User>(request.state, None, name)?;

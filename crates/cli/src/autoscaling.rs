@@ -3,6 +3,6 @@
 mod flags;
 pub mod group;
 mod rules;
-mod series;
+pub mod series;
 mod simulate;
 pub mod template;

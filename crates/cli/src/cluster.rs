@@ -56,6 +56,8 @@ pub enum ClusterCommand {
     Activate,
     /// Propose live migrations that balance load across nodes
     Balance(balance::BalanceArgs),
+    /// Show or configure automatic rebalancing within a budget of moves
+    Rebalancer(balance::RebalancerArgs),
     /// Back up the cluster state to a file, including the key that decrypts its secrets
     Backup {
         /// File to write, or - for stdout
@@ -113,6 +115,7 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
         }
         ClusterCommand::Activate => activate(session).await,
         ClusterCommand::Balance(args) => balance::run(session, &args).await,
+        ClusterCommand::Rebalancer(args) => balance::rebalancer(session, &args).await,
         ClusterCommand::Backup { file } => state::run(session, StateCommand::Backup { file }).await,
         ClusterCommand::Restore(_) | ClusterCommand::Recover(_) => {
             Err(Failure::usage("this command needs the server binary and its data directory"))

@@ -190,6 +190,17 @@ pub enum Command {
     /// Show where a task spent its time
     #[command(subcommand)]
     Trace(monitoring::trace::TraceCommand),
+    /// List anomalies with their likely causes, or find them in a file
+    #[command(subcommand)]
+    Anomaly(monitoring::anomaly::AnomalyCommand),
+    /// Forecast a metric, or when capacity runs out
+    #[command(subcommand)]
+    Forecast(monitoring::forecast::ForecastCommand),
+    /// Recommend sizes for VMs from their use, and apply them
+    Recommend(monitoring::recommend::RecommendArgs),
+    /// Inspect and train the learned models
+    #[command(subcommand)]
+    Model(monitoring::learned_model::ModelCommand),
     /// List or follow recent events
     Events(monitoring::event::EventsArgs),
     /// Search, verify and export the audit log
@@ -307,6 +318,12 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Silence(command) => command.run(&session).await,
         Command::Dashboard(command) => command.run(&session).await,
         Command::Trace(command) => monitoring::trace::run(&session, command).await,
+        Command::Anomaly(command) => monitoring::anomaly::run(&session, globals, command).await,
+        Command::Forecast(command) => monitoring::forecast::run(&session, globals, command).await,
+        Command::Recommend(args) => monitoring::recommend::run(&session, &args).await,
+        Command::Model(it) => {
+            monitoring::learned_model::run(&session.for_cluster_scope(), it).await
+        }
         Command::Events(args) => monitoring::event::run(&session, &args).await,
         Command::Audit(command) => monitoring::audit::run(&session, command).await,
         Command::History(command) => monitoring::history::run(&session, command).await,

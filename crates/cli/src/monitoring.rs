@@ -3,10 +3,14 @@
 pub mod alert;
 pub mod alert_route;
 pub mod alert_rule;
+pub mod anomaly;
 pub mod audit;
 pub mod dashboard;
 pub mod event;
+pub mod forecast;
 pub mod history;
+pub mod learned_model;
 pub mod metrics;
 pub mod query;
+pub mod recommend;
 pub mod trace;

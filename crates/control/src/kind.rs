@@ -52,6 +52,7 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::Node => V::visit::<model::Node>(),
         KindId::Member => V::visit::<model::Member>(),
         KindId::JoinToken => V::visit::<model::JoinToken>(),
+        KindId::Model => V::visit::<model::Model>(),
         KindId::Pool => V::visit::<model::Pool>(),
         KindId::Profile => V::visit::<model::Profile>(),
         KindId::DeviceClass => V::visit::<model::DeviceClass>(),

@@ -61,6 +61,7 @@ mod events;
 pub mod identity;
 pub mod index;
 pub mod kind;
+pub mod learned_model;
 pub mod monitoring;
 pub mod network;
 pub mod plan;

@@ -13,6 +13,7 @@ mod dashboard;
 pub mod evaluate;
 mod finding;
 pub mod notify;
+mod predictions;
 pub mod route;
 mod rule;
 pub mod silence;

@@ -187,9 +187,9 @@ impl Detector {
         }
     }
 
-    /// The number of samples that the detector has learned from.
-    pub fn samples(&self) -> usize {
-        self.count
+    /// Whether the expected range follows a season, and not only the moving average.
+    pub fn uses_season(&self) -> bool {
+        self.season_in_use.is_some()
     }
 
     /// Assesses a sample and then learns from it. Returns `None` for an unusable sample.

@@ -14,6 +14,7 @@
 pub mod anomaly;
 pub mod capacity;
 pub mod cause;
+pub mod correction;
 pub mod demand;
 pub mod forecast;
 mod series;

@@ -63,6 +63,7 @@ pub use monitoring::alert_rule::AlertRule;
 pub use monitoring::audit::AuditEntry;
 pub use monitoring::dashboard::Dashboard;
 pub use monitoring::event::{Event, Level};
+pub use monitoring::learned_model::Model;
 pub use monitoring::silence::Silence;
 pub use name::Name;
 pub use network::Network;

@@ -136,6 +136,12 @@ pub struct BalanceRequest {
     /// worthwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gain: Option<u32>,
+    /// What counts as a node's load; `allocated` by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<crate::compute::balance::BalanceLoad>,
+    /// The most migrations; never more than 32.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_moves: Option<u32>,
 }
 
 /// The objects that a deletion removes and those that it keeps.

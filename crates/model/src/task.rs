@@ -90,6 +90,8 @@ pub enum Action {
     Drain,
     /// Migrates VMs to even out node load.
     Balance,
+    /// Trains a learned model.
+    Train,
     /// Creates a backup of a VM.
     Backup,
     /// Reads backups back to find damage.

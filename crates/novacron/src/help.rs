@@ -23,6 +23,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Cluster and scheduling", "cluster node group profile device-class explain what-if state"),
     ("Monitoring", "top metrics logs task events audit history"),
     ("Alerting and tracing", "alert alert-rule alert-route silence dashboard trace"),
+    ("Anomaly and forecast", "anomaly forecast recommend model"),
     ("Tenant", "project organization quota usage"),
     ("Authentication and RBAC", "user role grant token provider account"),
     ("Client", "apply login logout whoami context web completion version"),
@@ -63,6 +64,10 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("alert silence", &["node-down --for 4h", "--match vm=batch-* --for 1d"]),
     ("alert-rule create", &["overload --expr novacron_node_load1>8 --for 10m"]),
     ("alert-route create", &["ops --webhook https://example.org/hook"]),
+    ("anomaly detect", &["latency.csv"]),
+    ("forecast vm", &["web --metric cpu --horizon 24h", "web --at 1d"]),
+    ("recommend", &["--window 30d", "web db --apply"]),
+    ("cluster rebalancer", &["--moves 4 --period 1h --load forecast"]),
     ("snapshot create", &["web before-upgrade"]),
     ("template create", &["web-v1 --from web"]),
     (

@@ -7,6 +7,7 @@ mod check_in;
 mod history;
 mod leader;
 mod load_balancers;
+mod models;
 mod removal;
 mod state_backup;
 mod store;
@@ -52,6 +53,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::AgentsStarted, history::mirror_service),
     (Stage::AgentsStarted, history::backfill_service),
     (Stage::AgentsStarted, alerts::service),
+    (Stage::AgentsStarted, models::service),
     (Stage::AgentsStarted, state_backup::service),
     (Stage::AgentsStarted, load_balancers::register),
     (Stage::AgentsStarted, backup_metrics::register),

@@ -21,6 +21,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("novacron-backup", 1),
     ("novacron-lab", 1),
     ("novacron-access", 2),
+    ("novacron-analytics", 2),
     ("novacron-control", 2),
     ("novacron-history", 2),
     ("novacron-raft", 2),

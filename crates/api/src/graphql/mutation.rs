@@ -43,6 +43,7 @@ pub(super) fn root(types: &Types) -> Object {
     let root = account::changes(&components).into_iter().fold(root, Object::field);
     root.field(sign_in_link())
         .field(placement::apply_balance())
+        .field(placement::set_rebalancer(components.clone()))
         .field(activate_cluster())
         .field(super::keys::rotate())
 }

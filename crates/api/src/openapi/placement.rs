@@ -25,10 +25,14 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
         .problems(&[404, 406])
         .at(paths, "get", "/v1/nodes/{name}/what-if-drained");
     let gain = json!({ "type": "integer", "minimum": 1, "maximum": 100 });
+    let load = json!({ "type": "string", "enum": ["allocated", "measured", "forecast"] });
+    let moves = json!({ "type": "integer", "minimum": 1, "maximum": 1000 });
     let what = "Percentage points by which to reduce the imbalance.";
     Operation::new("nodes", "propose_balance", "Proposes migrations that even out node load.")
         .describe("The fewest migrations that achieve the requested gain. Nothing is changed.")
         .query("gain", &gain, what)
+        .query("load", &load, "What counts as a node's load; `allocated` by default.")
+        .query("max_moves", &moves, "The most migrations; never more than 32.")
         .json_response(200, "The proposal.", "Balance")
         .problems(&[406, 422])
         .at(paths, "get", "/v1/cluster/balance");
@@ -37,4 +41,13 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
         .json_response(202, "The task that runs the migrations.", "Task")
         .problems(&[409, 422])
         .at(paths, "post", "/v1/cluster/balance");
+    Operation::new("nodes", "get_rebalancer", "Shows automatic rebalancing and its budget.")
+        .json_response(200, "The settings and the moves left.", "Rebalancer")
+        .problems(&[406])
+        .at(paths, "get", "/v1/cluster/rebalancer");
+    Operation::new("nodes", "set_rebalancer", "Replaces the settings of automatic rebalancing.")
+        .json_body(true, "RebalancerSettings")
+        .json_response(200, "The settings and the moves left.", "Rebalancer")
+        .problems(&[409, 422])
+        .at(paths, "put", "/v1/cluster/rebalancer");
 }

@@ -134,6 +134,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<novacron_model::autoscaling::simulation::ScalingSimulationRequest>(&mut found);
     collect::<PlacementDryRun>(&mut found);
     collect::<BalanceRequest>(&mut found);
+    super::predictions::collect_schemas(&mut found);
     let converted = found.into_iter().map(|(name, schema)| {
         (name, serde_json::to_value(schema).unwrap_or_else(|_| json!({ "type": "object" })))
     });
@@ -367,6 +368,9 @@ pub(crate) fn reachable_from_requests(all: &Components, rows: &[Row]) -> BTreeSe
         "TicketRequest",
         "ScalingSimulationRequest",
         "BalanceRequest",
+        "RebalancerSettings",
+        "DetectionRequest",
+        "ForecastRequest",
         "SignIn",
         "BeginSignIn",
         "RefreshSession",

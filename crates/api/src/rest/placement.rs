@@ -3,9 +3,11 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use novacron_analytics::usage;
 use novacron_control::cluster::maintenance;
+use novacron_control::compute::balance::automatic;
 use novacron_control::compute::{balance as balances, scheduler};
-use novacron_model::compute::balance::Balance;
+use novacron_model::compute::balance::{Balance, Rebalancer, RebalancerSettings};
 use novacron_model::compute::placement::{Explanation, PlacementDryRun};
 use novacron_model::request::BalanceRequest;
 use novacron_model::tenancy::project;
@@ -41,9 +43,48 @@ pub async fn drained(call: RequestContext) -> ApiResult<Response> {
 }
 
 pub async fn balance(call: RequestContext) -> ApiResult<Response> {
-    let gain = call.params(&["gain"])?.number("gain", 1..=100)?;
+    let params = call.params(&["gain", "load", "max_moves"])?;
+    let body = BalanceRequest {
+        gain: params.number("gain", 1..=100)?.map(saturated),
+        load: params.variant("load")?,
+        max_moves: params.number("max_moves", 1..=1000)?.map(saturated),
+    };
     call.accepts("application/json")?;
-    Ok(Json(proposal(&call.api, gain)?).into_response())
+    Ok(Json(proposal(&call.api, &body).await?).into_response())
+}
+
+pub fn saturated(number: u64) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+pub async fn rebalancer(call: RequestContext) -> ApiResult<Response> {
+    call.params(&[])?;
+    call.accepts("application/json")?;
+    Ok(Json(rebalancer_status(&call.api)?).into_response())
+}
+
+pub async fn put_rebalancer(call: RequestContext, body: Payload) -> ApiResult<Response> {
+    call.params(&[])?;
+    let settings: RebalancerSettings = body.into()?;
+    Ok(Json(configure_rebalancer(&call.api, &call.caller, settings).await?).into_response())
+}
+
+pub fn rebalancer_status(api: &Api) -> ApiResult<Rebalancer> {
+    Ok(automatic::status(&api.store.snapshot(), entropy::now())?)
+}
+
+pub async fn configure_rebalancer(
+    api: &Api,
+    caller: &Caller,
+    settings: RebalancerSettings,
+) -> ApiResult<Rebalancer> {
+    let admit = |request: &mut novacron_control::Request<'_>| {
+        Ok((automatic::configure(request, settings)?, ()))
+    };
+    let audited =
+        AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "set-rebalancer", name: "" };
+    commit::admitted(api, caller, audited, None, admit).await?;
+    rebalancer_status(api)
 }
 
 pub async fn apply_balance(call: RequestContext, body: Payload) -> ApiResult<Response> {
@@ -76,10 +117,11 @@ pub fn drain(api: &Api, node: &str) -> ApiResult<PlacementDryRun> {
     Ok(maintenance::dry_run_drain(&state, &node, entropy::now())?)
 }
 
-/// Proposes migrations that even out node load. `gain` is in percentage points.
-pub fn proposal(api: &Api, gain: Option<u64>) -> ApiResult<Balance> {
-    let gain = gain.map(|gain| u32::try_from(gain).unwrap_or(u32::MAX));
-    Ok(balances::propose(&api.store.snapshot(), &BalanceRequest { gain }, entropy::now())?)
+/// Proposes migrations that even out node load.
+pub async fn proposal(api: &Api, body: &BalanceRequest) -> ApiResult<Balance> {
+    let (state, now) = (api.store.snapshot(), entropy::now());
+    let usage = usage::of_vms(&*api.config.metrics, &state, body.load, now).await?;
+    Ok(balances::propose_for(&state, body, usage.as_ref(), now)?)
 }
 
 /// Starts these migrations and returns the task.
@@ -89,8 +131,11 @@ pub async fn rebalance(
     body: &BalanceRequest,
 ) -> ApiResult<RenderedObject> {
     let task_project = Some(project::DEFAULT);
-    let admit =
-        |request: &mut novacron_control::Request<'_>| Ok((balances::apply(request, body)?, ()));
+    let state = api.store.snapshot();
+    let usage = usage::of_vms(&*api.config.metrics, &state, body.load, entropy::now()).await?;
+    let admit = |request: &mut novacron_control::Request<'_>| {
+        Ok((balances::apply_for(request, body, usage.as_ref())?, ()))
+    };
     let audited =
         AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "balance", name: "" };
     let ((), task) = commit::admitted(api, caller, audited, task_project, admit).await?;

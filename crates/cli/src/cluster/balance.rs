@@ -1,12 +1,14 @@
 //! `cluster balance`: proposes and applies migrations that balance load across nodes.
 
-use clap::Args;
-use novacron_model::compute::balance::{Balance, Move};
-use novacron_model::{Object, Task};
+use clap::{Args, ValueEnum};
+use novacron_model::compute::balance::{Balance, Move, Rebalancer, RebalancerSettings};
+use novacron_model::{Object, Seconds, Task};
+use serde::Serialize;
 use serde_json::json;
 
-use crate::args::{WaitArgs, put};
+use crate::args::{WaitArgs, put, typed};
 use crate::client::ApiRequest;
+use crate::client::path::query;
 use crate::failure::Result;
 use crate::session::{Session, now};
 use crate::table::{self, Column, text};
@@ -19,11 +21,44 @@ pub struct BalanceArgs {
     /// Reduce the imbalance by this many percentage points [default: as far as worthwhile]
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     gain: Option<u32>,
+    /// What counts as a node's load [default: allocated]
+    #[arg(long, value_enum)]
+    load: Option<Load>,
+    /// Migrate at most this many VMs [default: 32]
+    #[arg(long, value_name = "N")]
+    max_moves: Option<u32>,
     /// Perform the proposed migrations
     #[arg(long)]
     apply: bool,
     #[command(flatten)]
     wait: WaitArgs,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Load {
+    /// The CPU and memory that are allocated to VMs
+    Allocated,
+    /// The CPU and memory that VMs use
+    Measured,
+    /// The memory that VMs use, and their forecast CPU peak in the next hour
+    Forecast,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct RebalancerArgs {
+    /// Start at most this many migrations in any one period; 0 turns it off
+    #[arg(long, value_name = "N")]
+    moves: Option<u32>,
+    /// Period of the budget [initially: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    period: Option<Seconds>,
+    /// What counts as a node's load [initially: measured]
+    #[arg(long, value_enum)]
+    load: Option<Load>,
+    /// Imbalance from which it acts [initially: 10%]
+    #[arg(long, value_name = "PERCENT", value_parser = percent)]
+    threshold: Option<u32>,
 }
 
 const MOVES: &[Column<Move>] = &[
@@ -36,12 +71,19 @@ const MOVES: &[Column<Move>] = &[
 
 pub async fn run(session: &Session, args: &BalanceArgs) -> Result<()> {
     if !args.apply {
-        let query = args.gain.map_or_else(String::new, |gain| format!("?gain={gain}"));
+        let params = [
+            ("gain", args.gain.map(|gain| gain.to_string())),
+            ("load", args.load.map(|load| text(&load))),
+            ("max_moves", args.max_moves.map(|moves| moves.to_string())),
+        ];
+        let query = query(params.iter().filter_map(|(name, it)| Some((*name, it.as_deref()?))));
         let balance = session.client.get(&format!("{PATH}{query}")).await?;
         return session.print(&balance, format_proposal);
     }
     let mut body = json!({});
     put(&mut body, "gain", args.gain);
+    put(&mut body, "load", args.load.map(|load| text(&load)));
+    put(&mut body, "max_moves", args.max_moves);
     let response = session.client.call(ApiRequest::post(PATH.to_owned(), &body)).await?;
     let Some(id) = response.task.clone().filter(|_| !args.wait.no_wait) else {
         return task::wait_and_report(session, response, &args.wait, "", None).await;
@@ -49,6 +91,33 @@ pub async fn run(session: &Session, args: &BalanceArgs) -> Result<()> {
     let done = task::done(session, &id, args.wait.timeout).await?;
     session.print(&done, |task: &Object<Task>| {
         text(&task.status.balance.as_ref().map(|balance| &balance.summary))
+    })
+}
+
+/// Changes the settings that were given, and shows all.
+pub async fn rebalancer(session: &Session, args: &RebalancerArgs) -> Result<()> {
+    const REBALANCER: &str = "/v1/cluster/rebalancer";
+    let mut status = session.client.get(REBALANCER).await?;
+    let mut settings = status["settings"].clone();
+    put(&mut settings, "moves", args.moves);
+    put(&mut settings, "period", args.period.map(|period| period.0));
+    put(&mut settings, "load", args.load.map(|load| text(&load)));
+    put(&mut settings, "threshold", args.threshold);
+    if settings != status["settings"] {
+        let call = ApiRequest::new(http::Method::PUT, REBALANCER).json(&settings);
+        status = session.client.call(call).await?.value;
+    }
+    session.print(&status, |status: &Rebalancer| {
+        let RebalancerSettings { moves, period, load, threshold } = status.settings;
+        if moves == 0 {
+            return "automatic rebalancing is off; turn it on with --moves N".to_owned();
+        }
+        format!(
+            "rebalancing {} load from an imbalance of {threshold} %; {} of {moves} moves per {} left",
+            text(&load),
+            status.moves_left,
+            table::duration(period.0.saturating_mul(1000)),
+        )
     })
 }
 

@@ -9,10 +9,10 @@
 //! includes the earlier moves, so group, zone and pool constraints hold. VMs of bin-packing
 //! projects are not moved, nor are VMs that would lose a preferred placement.
 
-use novacron_model::compute::balance::{Balance, Move};
+use novacron_model::compute::balance::{Balance, BalanceLoad, Move, VmUsage};
 use novacron_model::request::BalanceRequest;
 use novacron_model::tenancy::project::PlacementPolicy;
-use novacron_model::{Error, Name, Node, Object, Project, Result, Time, Vm};
+use novacron_model::{Bytes, Error, MilliCpu, Name, Node, Object, Project, Result, Time, Vm};
 use novacron_store::{Snapshot, object};
 
 use crate::admission::ProjectRef;
@@ -23,10 +23,11 @@ use crate::compute::vm::node as node_of;
 use crate::index;
 use crate::storage::storage_placement;
 
+pub mod automatic;
 mod execute;
 
-pub use execute::apply;
 pub(crate) use execute::plan;
+pub use execute::{apply, apply_for};
 
 /// Minimum reduction of the imbalance, in thousandths, that justifies a move.
 const GAIN_MIN: u32 = 5;
@@ -35,24 +36,40 @@ const MOVES_MAX: usize = 32;
 /// Maximum number of candidate moves that are dry-run in one step.
 const DRY_RUNS_MAX: usize = 32;
 
-/// Greedily picks the best move until the requested gain is reached or no move helps.
+/// Proposes moves that even out the allocations.
 pub fn propose(state: &Snapshot, body: &BalanceRequest, now: Time) -> Result<Balance> {
+    propose_for(state, body, None, now)
+}
+
+/// Greedily picks the best move until the requested gain is reached or no move helps. `usage` holds
+/// the load that the request names, unless that is the allocations.
+pub fn propose_for(
+    state: &Snapshot,
+    body: &BalanceRequest,
+    usage: Option<&VmUsage>,
+    now: Time,
+) -> Result<Balance> {
+    if body.max_moves == Some(0) {
+        return Err(Error::invalid("max_moves", "the limit must be at least 1 move"));
+    }
+    let limit = body.max_moves.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(MOVES_MAX);
+    let load = body.load.filter(|load| *load != BalanceLoad::Allocated);
     if body.gain.is_some_and(|gain| !(1..=100).contains(&gain)) {
         return Err(Error::invalid("gain", "the gain must be between 1 and 100 percentage points"));
     }
     let gain = body.gain.map(|gain| gain * 10);
-    let mut context = BalanceContext::of(state);
+    let mut context = BalanceContext::of(state, usage);
     let before = context.imbalance();
     let (mut moves, mut predicted) = (Vec::new(), before);
     let enough = |predicted: u32| gain.is_some_and(|gain| predicted + gain <= before);
-    while moves.len() < MOVES_MAX && !enough(predicted) {
+    while moves.len() < limit.min(MOVES_MAX) && !enough(predicted) {
         let Some(next) = context.step(now)? else { break };
         predicted = next.predicted;
         moves.push(next);
     }
-    let reached = gain.is_none() || enough(predicted);
+    let reached = gain.is_none() || enough(predicted) || moves.len() == limit;
     let summary = summary(moves.len(), before, predicted, reached);
-    Ok(Balance { summary, before, predicted, measured: None, moves })
+    Ok(Balance { summary, before, predicted, load, measured: None, moves })
 }
 
 fn summary(moves: usize, before: u32, after: u32, reached: bool) -> String {
@@ -78,7 +95,7 @@ fn mean_deviation(utilizations: &[u64]) -> u32 {
     u32::try_from(sum / count).unwrap_or(u32::MAX)
 }
 
-/// The capacity and allocation of one node.
+/// The capacity of one node, and the part of it that is allocated or used.
 #[derive(Debug, Clone)]
 struct Load {
     node: Name,
@@ -87,6 +104,16 @@ struct Load {
 }
 
 impl Load {
+    fn add(&mut self, size: Capacity) {
+        self.allocated.cpu.0 = self.allocated.cpu.0.saturating_add(size.cpu.0);
+        self.allocated.memory.0 = self.allocated.memory.0.saturating_add(size.memory.0);
+    }
+
+    fn remove(&mut self, size: Capacity) {
+        self.allocated.cpu.0 = self.allocated.cpu.0.saturating_sub(size.cpu.0);
+        self.allocated.memory.0 = self.allocated.memory.0.saturating_sub(size.memory.0);
+    }
+
     /// The allocated fraction of the node's scarcer resource, in thousandths.
     fn utilization(&self) -> u64 {
         let fraction =
@@ -100,31 +127,43 @@ struct BalanceContext {
     /// The state with all moves found so far applied.
     state: Snapshot,
     loads: Vec<Load>,
-    /// VMs that can still be moved, each with the index of its node in `loads`.
-    vms: Vec<(Object<Vm>, usize)>,
+    /// VMs that can still be moved, each with the index of its node in `loads` and its own load.
+    vms: Vec<(Object<Vm>, usize, Capacity)>,
+    /// Whether the loads are allocations.
+    allocations: bool,
 }
 
 impl BalanceContext {
-    fn of(state: &Snapshot) -> Self {
+    fn of(state: &Snapshot, usage: Option<&VmUsage>) -> Self {
         let load = |node: Object<Node>| {
             let has_hypervisor =
                 node.status.report.as_ref().is_some_and(|it| !it.hypervisors.is_empty());
             let allocated = capacity::allocated(state, node.name());
+            let size = if usage.is_some() { physical_size(&node) } else { capacity::of(&node) };
             Some(Load {
                 node: Name::new(node.name()).ok()?,
-                capacity: capacity::of(&node).filter(|_| has_hypervisor)?,
+                capacity: size.filter(|_| has_hypervisor)?,
                 allocated: Capacity { cpu: allocated.cpu, memory: allocated.memory },
             })
         };
-        let loads: Vec<Load> =
+        let mut loads: Vec<Load> =
             storage_placement::ready_nodes(state).into_iter().filter_map(load).collect();
         let mut vms = Vec::new();
-        for (number, load) in loads.iter().enumerate() {
+        for (number, load) in loads.iter_mut().enumerate() {
             let mut node_vms = object::indexed::<Vm>(state, index::NODE, load.node.as_str());
-            node_vms.retain(|vm| node_of(vm) == Some(&load.node) && may_move(state, vm));
-            vms.extend(node_vms.into_iter().map(|vm| (vm, number)));
+            node_vms.retain(|vm| node_of(vm) == Some(&load.node));
+            if usage.is_some() {
+                load.allocated = Capacity::default();
+                for vm in &node_vms {
+                    load.add(load_of(vm, usage));
+                }
+            }
+            for vm in node_vms.into_iter().filter(|vm| may_move(state, vm)) {
+                let size = load_of(&vm, usage);
+                vms.push((vm, number, size));
+            }
         }
-        Self { state: state.clone(), loads, vms }
+        Self { state: state.clone(), loads, vms, allocations: usage.is_none() }
     }
 
     fn imbalance(&self) -> u32 {
@@ -134,19 +173,24 @@ impl BalanceContext {
     /// Applies the best move, if any gains enough.
     fn step(&mut self, now: Time) -> Result<Option<Move>> {
         for Candidate { predicted, vm, to } in self.candidates().into_iter().take(DRY_RUNS_MAX) {
-            let ((vm, from), target) = (&self.vms[vm], self.loads[to].node.clone());
+            let ((vm, from, size), target) = (&self.vms[vm], self.loads[to].node.clone());
             let Ok((_, next)) = requests::dry_run_move(&self.state, vm, Some(&target), now) else {
                 continue;
             };
             if !keeps_preferences(&self.state, vm, &target)? {
                 continue;
             }
+            self.loads[*from].remove(*size);
+            self.loads[to].add(*size);
             let (from, vm) = (self.loads[*from].node.clone(), vm.reference());
-            self.vms.retain(|(other, _)| other.meta.uid != vm.uid);
+            self.vms.retain(|(other, ..)| other.meta.uid != vm.uid);
             self.state = next;
-            for load in &mut self.loads {
-                let allocated = capacity::allocated(&self.state, load.node.as_str());
-                load.allocated = Capacity { cpu: allocated.cpu, memory: allocated.memory };
+            // A VM's allocation can differ between nodes.
+            if self.allocations {
+                for load in &mut self.loads {
+                    let allocated = capacity::allocated(&self.state, load.node.as_str());
+                    load.allocated = Capacity { cpu: allocated.cpu, memory: allocated.memory };
+                }
             }
             return Ok(Some(Move { vm, from, to: target, predicted, task: None, refused: None }));
         }
@@ -159,16 +203,12 @@ impl BalanceContext {
         let utilizations: Vec<u64> = self.loads.iter().map(Load::utilization).collect();
         let before = mean_deviation(&utilizations);
         let mut found = Vec::new();
-        for (vm, (object, from)) in self.vms.iter().enumerate() {
-            let Some(placement) = &object.status.placement else { continue };
+        for (vm, (_, from, size)) in self.vms.iter().enumerate() {
             let mut source = self.loads[*from].clone();
-            source.allocated.cpu.0 = source.allocated.cpu.0.saturating_sub(placement.cpu.0);
-            source.allocated.memory.0 =
-                source.allocated.memory.0.saturating_sub(placement.memory.0);
+            source.remove(*size);
             for (to, load) in self.loads.iter().enumerate().filter(|(to, _)| to != from) {
                 let mut target = load.clone();
-                target.allocated.cpu.0 += placement.cpu.0;
-                target.allocated.memory.0 += placement.memory.0;
+                target.add(*size);
                 let mut after = utilizations.clone();
                 (after[*from], after[to]) = (source.utilization(), target.utilization());
                 let predicted = mean_deviation(&after);
@@ -189,6 +229,22 @@ struct Candidate {
     predicted: u32,
     vm: usize,
     to: usize,
+}
+
+/// The CPUs and memory of a node without overcommitment.
+fn physical_size(node: &Object<Node>) -> Option<Capacity> {
+    let report = node.status.report.as_ref()?;
+    let memory = Bytes(report.memory.0.saturating_sub(node.spec.memory_reserved.0));
+    Some(Capacity { cpu: MilliCpu(u64::from(report.cpus) * 1000), memory })
+}
+
+/// A VM's allocation, or with `usage` what it uses.
+fn load_of(vm: &Object<Vm>, usage: Option<&VmUsage>) -> Capacity {
+    let size = match usage {
+        Some(usage) => usage.get(&vm.meta.uid).copied(),
+        None => vm.status.placement.as_ref().map(|placement| (placement.cpu, placement.memory)),
+    };
+    size.map(|(cpu, memory)| Capacity { cpu, memory }).unwrap_or_default()
 }
 
 fn may_move(state: &Snapshot, vm: &Object<Vm>) -> bool {
@@ -216,5 +272,5 @@ fn keeps_preferences(state: &Snapshot, vm: &Object<Vm>, to: &Name) -> Result<boo
 
 /// The imbalance of the schedulable nodes.
 fn imbalance(state: &Snapshot) -> u32 {
-    BalanceContext::of(state).imbalance()
+    BalanceContext::of(state, None).imbalance()
 }

@@ -42,7 +42,7 @@ use crate::compute::{capacity, scheduler};
 use crate::events::{self, CONTROL, EventDraft, display_ref};
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
-use crate::{commit_error, task};
+use crate::{commit_error, learned_model, task};
 
 pub(crate) use self::method::{channels, hypervisor_has};
 
@@ -122,7 +122,11 @@ fn begin_copy(
     let planned = method::choose_method(observed.migration, pace, zstd, observed.now);
     let mut txn = put_migration(state, vm_key, project, &planned)?;
     if planned.forecast.is_some() {
-        task::note_migration(&mut txn, state, project, planned.task, &migration_summary(&planned))?;
+        let mut report = migration_summary(&planned);
+        if !planned.still {
+            report.forecast = report.forecast.map(|it| learned_model::correct_migration(state, it));
+        }
+        task::note_migration(&mut txn, state, project, planned.task, &report)?;
     }
     Ok(txn)
 }
@@ -302,6 +306,13 @@ fn finish_migration(
     let measured = statistics(observed.target).or(statistics(observed.source));
     let measured = measured.filter(|_| state == TaskState::Succeeded);
     let mut migrated = MigrationReport { measured, ..migration_summary(migration) };
+    // The task has the corrected forecast; the migration has the formula's.
+    let task_key = key::object::<Task>(Some(project.uid), &migration.task.to_string());
+    let announced = object::section::<MigrationReport>(snapshot, &task_key, "migration")?;
+    migrated.forecast = announced.and_then(|report| report.forecast).or(migrated.forecast);
+    if let (Some(formula), Some(result), false) = (migration.forecast, measured, migration.still) {
+        learned_model::note_migration(&mut txn, snapshot, formula, result, observed.now)?;
+    }
     // The migration may have finished before it switched to post-copy.
     migrated.method =
         migrated.method.map(|it| MigrationMethod { post_copy: migration.split, ..it });

@@ -10,7 +10,7 @@ use novacron_model::{AlertRule, Meta, Object, Project, ProjectName, Result, Seco
 use novacron_store::{Snapshot, Txn, object, version};
 use uuid::Uuid;
 
-use super::{Finding, checks};
+use super::{Finding, checks, predictions};
 
 /// The owner of built-in rules and of alerts, and the actor of their events.
 pub const OWNER: &str = "alerting";
@@ -40,6 +40,7 @@ pub const ALL: &[BuiltIn] = &[
     checks::NODE_DOWN,
     checks::QUORUM_AT_RISK,
     checks::POOL_FILLING,
+    predictions::CAPACITY_RUNNING_OUT,
     checks::CERTIFICATE_EXPIRY,
     crate::network::balancer::alerts::UNAVAILABLE,
     crate::network::balancer::alerts::DEGRADED,
@@ -51,7 +52,7 @@ pub const ALL: &[BuiltIn] = &[
         description: "A metric is outside its expected range.",
         severity: Severity::Warning,
         pending: Seconds(0),
-        check: Check::Source,
+        check: Check::State(predictions::anomalies),
     },
 ];
 

@@ -43,8 +43,10 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
     let action = task.spec.action;
     match (action, task.spec.target.kind.as_str()) {
         (Action::Run, BootTest::KIND) => delete_target::<BootTest>(request, txn, task),
-        // Running migrations, backups and restores finish; no new ones start.
-        (Action::Balance | Action::Run | Action::Test | Action::Failover, _) => Ok(()),
+        // Running migrations, backups, restores and trainings finish; no new ones start.
+        (Action::Balance | Action::Train | Action::Run | Action::Test | Action::Failover, _) => {
+            Ok(())
+        }
         (Action::Create, Volume::KIND) => {
             if let Some(volume) = target::<Volume>(request, task)? {
                 volume::require_unattached(request, txn, &volume)?;

@@ -129,6 +129,7 @@ pub(super) fn noun(action: Action) -> &'static str {
         Action::Migrate => "migration",
         Action::Drain => "drain",
         Action::Balance => "balance",
+        Action::Train => "training",
         Action::Verify => "verification",
         Action::Prune => "prune",
         Action::Scan => "scan",

@@ -29,11 +29,12 @@ fn launch(world: &mut World, name: &str, spec: &Value) {
 }
 
 fn propose(world: &World, gain: Option<u32>) -> Balance {
-    balance::propose(&world.snapshot(), &BalanceRequest { gain }, world.now).unwrap()
+    balance::propose(&world.snapshot(), &BalanceRequest { gain, ..Default::default() }, world.now)
+        .unwrap()
 }
 
 fn apply(world: &mut World, gain: Option<u32>) -> Result<Option<Uuid>> {
-    world.submit(|request| balance::apply(request, &BalanceRequest { gain }))
+    world.submit(|request| balance::apply(request, &BalanceRequest { gain, ..Default::default() }))
 }
 
 #[test]

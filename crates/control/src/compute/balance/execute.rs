@@ -1,15 +1,17 @@
 //! The balance task: runs the moves of a proposal, a few at a time, and reports the result.
 
-use novacron_model::compute::balance::{Balance, Move};
+use novacron_model::compute::balance::{Balance, Move, VmUsage};
 use novacron_model::request::BalanceRequest;
 use novacron_model::task::{Action, Outcome, TaskSpec, TaskState};
 use novacron_model::{Error, Object, ObjectRef, Project, Result, Task, Time, Vm, key};
+use novacron_store::version::LEARNED_MODELS;
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
-use super::{imbalance, percent, propose};
+use super::{imbalance, percent, propose_for};
 use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
 use crate::cluster::maintenance::requests;
+use crate::cluster::member::version;
 use crate::plan::Plan;
 use crate::task;
 
@@ -18,9 +20,26 @@ const SECTION: &str = "balance";
 /// Maximum number of concurrent migrations.
 const CONCURRENCY_MAX: usize = 2;
 
-/// Creates a task that runs the moves found by [`propose`].
+/// Creates a task that evens out the allocations.
 pub fn apply(request: &mut Request<'_>, body: &BalanceRequest) -> Result<Admitted> {
-    let (state, balance) = (request.state, propose(request.state, body, request.now)?);
+    apply_for(request, body, None)
+}
+
+/// Creates a task that runs the moves found by [`propose_for`].
+pub fn apply_for(
+    request: &mut Request<'_>,
+    body: &BalanceRequest,
+    usage: Option<&VmUsage>,
+) -> Result<Admitted> {
+    if usage.is_some() {
+        version::require(request.state, LEARNED_MODELS, "rebalancing on measured load")?;
+    }
+    let balance = propose_for(request.state, body, usage, request.now)?;
+    start(request, balance)
+}
+
+pub(super) fn start(request: &mut Request<'_>, balance: Balance) -> Result<Admitted> {
+    let state = request.state;
     if balance.moves.is_empty() {
         return Err(Error::conflict(balance.summary));
     }
@@ -103,12 +122,21 @@ fn finish_task(
     balance: &mut Balance,
     now: Time,
 ) -> Result<Txn> {
-    let measured = imbalance(snapshot);
     let (before, predicted) = (percent(balance.before), percent(balance.predicted));
-    let actual = percent(measured);
-    balance.summary =
-        format!("the imbalance went from {before} to {actual}; expected: {predicted}");
-    balance.measured = Some(measured);
+    // The metrics show the effect on any other load only minutes later.
+    balance.measured = balance.load.is_none().then(|| imbalance(snapshot));
+    balance.summary = if let Some(actual) = balance.measured.map(percent) {
+        format!("the imbalance went from {before} to {actual}; expected: {predicted}")
+    } else {
+        let arrived = |vm_move: &&Move| {
+            find_vm(snapshot, &vm_move.vm)
+                .is_some_and(|vm| crate::compute::vm::node(&vm) == Some(&vm_move.to))
+        };
+        let (moved, planned) = (balance.moves.iter().filter(arrived).count(), balance.moves.len());
+        format!(
+            "{moved} of {planned} VMs moved to bring the imbalance from {before} to {predicted}"
+        )
+    };
     let any_started = balance.moves.iter().any(|vm_move| vm_move.task.is_some());
     let refused = balance.moves.iter().find_map(|vm_move| vm_move.refused.clone());
     let (state, error) = match refused {

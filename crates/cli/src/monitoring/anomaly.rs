@@ -1,0 +1,131 @@
+//! `novacron anomaly`: the anomalies of the cluster, and those of a series in a file.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use novacron_model::Seconds;
+use novacron_model::monitoring::anomaly::{Anomaly, AnomalyList, DetectedAnomaly, Detection};
+use novacron_model::monitoring::forecast::Unit;
+use serde_json::{Value, json};
+
+use crate::args::{put, typed};
+use crate::autoscaling::series;
+use crate::client::ApiRequest;
+use crate::client::path::query;
+use crate::decode::decode;
+use crate::failure::{Failure, Result};
+use crate::globals::{Globals, PROJECT_ENV, variable};
+use crate::session::{Session, now};
+use crate::table::{self, Column, duration, one_line, seconds};
+use crate::{input, output};
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum AnomalyCommand {
+    /// List the anomalies of all your projects, or of the one named by --project
+    List {
+        /// Show only anomalies that have not ended
+        #[arg(long)]
+        open: bool,
+    },
+    /// Find anomalies in a series from a file
+    Detect {
+        #[command(flatten)]
+        file: SeriesFile,
+        /// Ignore changes that are smaller than this
+        #[arg(long, value_name = "NUMBER")]
+        min_change: Option<f64>,
+    },
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct SeriesFile {
+    /// CSV with a time and a value per line, or the JSON of a range query; - reads stdin
+    #[arg(value_name = "FILE")]
+    path: PathBuf,
+    /// Name or number of the column with the values [default: the first after the time]
+    #[arg(long)]
+    column: Option<String>,
+    /// Average the samples into steps of this length [default: the file's own, or 1m]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    resolution: Option<Seconds>,
+}
+
+impl SeriesFile {
+    /// The series as the API takes it.
+    pub fn read(&self) -> Result<Value> {
+        let text = input::read_text(&self.path)?;
+        let series =
+            series::parse(&text, self.column.as_deref(), self.resolution).map_err(|problem| {
+                Failure::usage(format!(
+                    "cannot read {}: {problem}",
+                    input::display_name(&self.path)
+                ))
+            })?;
+        Ok(json!({"values": series.values, "start": series.start, "step": series.step}))
+    }
+}
+
+const DETECTED: &[Column<DetectedAnomaly>] = &[
+    Column::new("Time", |it| seconds(it.time)),
+    Column::number("Value", |it| Unit::Number.format(it.value)),
+    Column::new("Expected", |it| {
+        format!("{} to {}", Unit::Number.format(it.lower), Unit::Number.format(it.upper))
+    }),
+    Column::new("Kind", |it| one_line(&it.kind)),
+    Column::number("Score", |it| format!("{:.2}", it.score)),
+];
+
+pub async fn run(session: &Session, globals: &Globals, command: AnomalyCommand) -> Result<()> {
+    match command {
+        AnomalyCommand::List { open } => list(session, globals, open).await,
+        AnomalyCommand::Detect { file, min_change } => {
+            let mut body = json!({"series": file.read()?});
+            put(&mut body, "resolution", min_change);
+            let response =
+                session.client.call(ApiRequest::post("/v1/anomalies/detect", &body)).await?;
+            session.print(&response.value, format_detection)
+        }
+    }
+}
+
+async fn list(session: &Session, globals: &Globals, open: bool) -> Result<()> {
+    let project = globals.project.clone().or_else(|| variable(PROJECT_ENV));
+    let path = format!("/v1/anomalies{}", query(project.as_deref().map(|name| ("project", name))));
+    let mut response = session.client.get(&path).await?;
+    if let Some(items) = response["items"].as_array_mut() {
+        items.retain(|item| !open || item["ended"].is_null());
+    }
+    let AnomalyList { items } = decode(&response)?;
+    if session.is_table() && items.is_empty() {
+        output::note("no anomalies");
+        return Ok(());
+    }
+    session.report(&table::lines(items.iter().map(format_anomaly)), &response["items"])
+}
+
+/// A heading and the sentence, which a table would cut off before it names the cause.
+fn format_anomaly(anomaly: &Anomaly) -> String {
+    let state = anomaly.ended.map_or_else(
+        || "open".to_owned(),
+        |ended| format!("lasted {}", duration(ended.since(anomaly.started))),
+    );
+    let subject = &anomaly.subject;
+    let scope = subject.project.as_ref().map_or("node", |project| project.as_str());
+    let started = seconds(anomaly.started);
+    format!(
+        "{started}  {scope}/{}  {state}\n  {}",
+        one_line(&subject.name),
+        one_line(&anomaly.summary)
+    )
+}
+
+fn format_detection(detection: &Detection) -> String {
+    let (count, warm_up) = (detection.scores.len(), detection.warm_up);
+    if count <= warm_up {
+        return format!("the series has {count} samples; detection begins after {warm_up}");
+    }
+    if detection.anomalies.is_empty() {
+        return format!("no anomalies in {count} samples");
+    }
+    table::list(DETECTED, &detection.anomalies, now())
+}

@@ -1,0 +1,178 @@
+//! `novacron forecast`: forecasts of a series, and of the time until capacity runs out.
+
+use clap::{Args, Subcommand, ValueEnum};
+use novacron_model::monitoring::forecast::{CapacityOutlook, CapacityPlan, Forecast};
+use novacron_model::{Seconds, Time};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::anomaly::SeriesFile;
+use crate::args::{put, typed};
+use crate::client::ApiRequest;
+use crate::failure::Result;
+use crate::globals::{Globals, PROJECT_ENV, variable};
+use crate::output;
+use crate::session::{Session, now};
+use crate::table::{self, Column, NONE, duration, one_line, seconds};
+
+/// The table shows this many points; JSON has all.
+const ROWS: usize = 24;
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum ForecastCommand {
+    /// Forecast a metric of a VM
+    Vm(SubjectArgs),
+    /// Forecast a metric of a node
+    Node(SubjectArgs),
+    /// Forecast the series that a metrics query returns
+    Query {
+        /// Expression in the Prometheus query language that returns one series
+        #[arg(value_name = "QUERY")]
+        expression: String,
+        #[command(flatten)]
+        options: ForecastOptions,
+    },
+    /// Forecast a series from a file
+    File {
+        #[command(flatten)]
+        file: SeriesFile,
+        #[command(flatten)]
+        options: ForecastOptions,
+    },
+    /// Show when each pool and the cluster's CPU and memory will run out
+    Capacity {
+        /// History whose growth is extrapolated
+        #[arg(long, value_name = "DURATION", default_value = "14d", value_parser = typed::<Seconds>)]
+        window: Seconds,
+    },
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct SubjectArgs {
+    /// Name of the VM or node
+    name: String,
+    /// Metric to forecast
+    #[arg(long, value_enum, default_value_t = Metric::Cpu)]
+    metric: Metric,
+    #[command(flatten)]
+    options: ForecastOptions,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Metric {
+    Cpu,
+    CpuSteal,
+    Memory,
+    DiskLatency,
+    DiskRead,
+    DiskWrite,
+    Network,
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct ForecastOptions {
+    /// How far to look ahead
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = typed::<Seconds>)]
+    horizon: Seconds,
+    /// Time between points [default: enough for at most 288 points, or that of the file]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    step: Option<Seconds>,
+    /// Length of the season, or 0 for none [default: detect an hour, a day and a week]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    season: Option<Seconds>,
+    /// Probability of the prediction interval, from 0.5 to 0.99
+    #[arg(long, value_name = "PROBABILITY", default_value_t = 0.9)]
+    level: f64,
+    /// Forecast from a past time, such as 1d or 2026-01-31T12:00:00Z, and show what then happened
+    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    at: Option<Time>,
+}
+
+fn past_time(text: &str) -> std::result::Result<Time, String> {
+    Time::parse_past(text, now()).map_err(|error| error.with_hint())
+}
+
+const OUTLOOKS: &[Column<CapacityOutlook>] = &[
+    Column::new("Resource", |it| one_line(&it.name)),
+    Column::number("Used", |it| it.unit.format(it.used)),
+    Column::number("Limit", |it| it.unit.format(it.limit)),
+    Column::number("Growth a day", |it| {
+        it.growth_per_day.map_or_else(|| NONE.to_owned(), |growth| it.unit.format(growth))
+    }),
+    Column::timed("Runs out", |it, now| match (it.runs_out, it.growth_per_day) {
+        (Some(time), _) => format!("in {}", duration(time.since(now))),
+        (None, Some(_)) => "not in sight".to_owned(),
+        (None, None) => "too little history".to_owned(),
+    }),
+    Column::timed("Earliest", |it, now| {
+        it.earliest
+            .map_or_else(|| NONE.to_owned(), |time| format!("in {}", duration(time.since(now))))
+    }),
+];
+
+pub async fn run(session: &Session, globals: &Globals, command: ForecastCommand) -> Result<()> {
+    let (mut body, options) = match command {
+        ForecastCommand::Vm(SubjectArgs { name, metric, options }) => {
+            (json!({"project": session.project, "vm": name, "metric": metric}), options)
+        }
+        ForecastCommand::Node(SubjectArgs { name, metric, options }) => {
+            (json!({"node": name, "metric": metric}), options)
+        }
+        ForecastCommand::Query { expression, options } => {
+            let mut body = json!({"query": expression});
+            put(&mut body, "project", globals.project.clone().or_else(|| variable(PROJECT_ENV)));
+            (body, options)
+        }
+        ForecastCommand::File { file, options } => (json!({"series": file.read()?}), options),
+        ForecastCommand::Capacity { window } => {
+            let path = format!("/v1/cluster/capacity-plan?window={}s", window.0);
+            let plan = session.client.get(&path).await?;
+            warn(&plan);
+            return session
+                .print(&plan, |plan: &CapacityPlan| table::list(OUTLOOKS, &plan.items, now()));
+        }
+    };
+    if let (Some(body), Value::Object(options)) = (body.as_object_mut(), json!(options)) {
+        body.extend(options);
+    }
+    let response = session.client.call(ApiRequest::post("/v1/forecasts", &body)).await?;
+    warn(&response.value);
+    session.print(&response.value, format_forecast)
+}
+
+fn warn(response: &Value) {
+    for warning in response["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        output::note(one_line(&format!("warning: {warning}")));
+    }
+}
+
+fn format_forecast(forecast: &Forecast) -> String {
+    let (unit, points) = (forecast.unit, &forecast.points);
+    let history = duration(forecast.trained_to.since(forecast.trained_from));
+    let seasons: Vec<String> = forecast.seasons.iter().map(|it| duration(it.0 * 1000)).collect();
+    let seasons = if seasons.is_empty() { "none".to_owned() } else { seasons.join(", ") };
+    let mut lines =
+        vec![format!("model: {}; history: {history}; seasons: {seasons}", forecast.model)];
+    lines.extend(forecast.backtest.as_ref().map(|it| {
+        let [error, other] = [it.error, it.baseline_error].map(|error| unit.format(error));
+        format!("held-out error: {error}; {}: {other}", it.baseline)
+    }));
+    let row = |time: &str, cells: [&str; 4]| {
+        let [value, lower, upper, actual] = cells;
+        format!("{time:20}  {value:>14}  {lower:>14}  {upper:>14}  {actual:>14}")
+            .trim_end()
+            .to_owned()
+    };
+    let actual = if points.iter().any(|point| point.actual.is_some()) { "ACTUAL" } else { "" };
+    let [lower, upper] =
+        ["LOWER", "UPPER"].map(|it| format!("{it} ({:.0} %)", forecast.level * 100.0));
+    lines.extend([String::new(), row("TIME", ["FORECAST", &lower, &upper, actual])]);
+    for point in points.chunks(points.len().div_ceil(ROWS).max(1)).filter_map(<[_]>::last) {
+        let [value, lower, upper] =
+            [point.value, point.lower, point.upper].map(|it| unit.format(it));
+        let actual = point.actual.map(|it| unit.format(it)).unwrap_or_default();
+        lines.push(row(&seconds(point.time), [&value, &lower, &upper, &actual]));
+    }
+    lines.join("\n")
+}

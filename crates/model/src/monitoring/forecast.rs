@@ -1,0 +1,174 @@
+//! Forecasts of series, and of the time until capacity runs out.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::anomaly::ResourceMetric;
+use crate::name::Name;
+use crate::units::{Bytes, Seconds, Time};
+
+/// The unit of a series.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = SeriesUnit)]
+pub enum Unit {
+    #[default]
+    Number,
+    /// 1 is 100 %.
+    Ratio,
+    Seconds,
+    Bytes,
+    BytesPerSecond,
+    Cpus,
+}
+
+impl Unit {
+    /// Formats a value for people.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
+    pub fn format(self, value: f64) -> String {
+        let size = value.abs();
+        let bytes = || format!("{}{}", if value <= -1.0 { "-" } else { "" }, Bytes(size as u64));
+        match self {
+            Self::Ratio => format!("{:.1} %", value * 100.0),
+            Self::Seconds if size < 1.0 => format!("{:.1} ms", value * 1000.0),
+            Self::Seconds => format!("{value:.1} s"),
+            Self::Bytes => bytes(),
+            Self::BytesPerSecond => format!("{}/s", bytes()),
+            Self::Cpus => format!("{value:.2} CPUs"),
+            Self::Number if size >= 1e15 || (size > 0.0 && size < 0.01) => format!("{value:.3e}"),
+            Self::Number if size >= 1000.0 => format!("{value:.0}"),
+            Self::Number => format!("{value:.3}"),
+        }
+    }
+}
+
+/// A series in a request: `values` with either `times`, or `step` and optionally `start`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct SuppliedSeries {
+    /// `null` is a gap.
+    pub values: Vec<Option<f64>>,
+    /// The time of each value in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub times: Option<Vec<f64>>,
+    /// The time of the first value; the Unix epoch by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<Time>,
+    /// The time between values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<Seconds>,
+}
+
+/// What to forecast: exactly one of `vm`, `node`, `query` and `series`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ForecastRequest {
+    /// The project of `vm` (`default` by default), or the one that `query` is limited to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm: Option<Name>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<Name>,
+    /// The metric of the VM or node; `cpu` by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metric: Option<ResourceMetric>,
+    /// A `PromQL` expression that returns one series.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub query: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub series: Option<SuppliedSeries>,
+    /// How far to look ahead; a day by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub horizon: Option<Seconds>,
+    /// The time between points. By default that of a supplied series, and for a stored series a
+    /// 288th of the horizon.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<Seconds>,
+    /// The length of the series' season, or 0 for none. By default an hour, a day and a week are
+    /// tried.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub season: Option<Seconds>,
+    /// The probability of the prediction interval, from 0.5 to 0.99; 0.9 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<f64>,
+    /// Forecast from this past time, using nothing later, and return what then happened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<Time>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Forecast {
+    pub unit: Unit,
+    pub step: Seconds,
+    pub level: f64,
+    /// `ensemble`, or the baseline that is used instead: `naive` or `seasonal-naive`.
+    pub model: String,
+    /// The lengths of the detected seasons.
+    pub seasons: Vec<Seconds>,
+    /// The first and last sample that the model learned from.
+    pub trained_from: Time,
+    pub trained_to: Time,
+    /// Absent if the history is too short.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backtest: Option<HeldOutError>,
+    /// The stored samples of the two horizons before the forecast.
+    pub history: Vec<ObservedPoint>,
+    pub points: Vec<ForecastPoint>,
+    pub warnings: Vec<String>,
+}
+
+/// The errors of a model and its baseline on data later than the data that they were fitted on.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct HeldOutError {
+    pub error: f64,
+    pub baseline: String,
+    pub baseline_error: f64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ObservedPoint {
+    pub time: Time,
+    pub value: f64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ForecastPoint {
+    pub time: Time,
+    /// The median of the forecast.
+    pub value: f64,
+    pub lower: f64,
+    pub upper: f64,
+    /// The measured value, for a forecast from a past time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actual: Option<f64>,
+}
+
+/// When a pool, or the cluster's CPU or memory, runs out at its present growth.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct CapacityOutlook {
+    /// `cluster CPU`, `cluster memory`, `pool NAME`, or `pool NAME on NODE`.
+    pub name: String,
+    pub unit: Unit,
+    /// Used space of a pool; allocated CPU or memory.
+    pub used: f64,
+    pub limit: f64,
+    /// Absent if the history is too short.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub growth_per_day: Option<f64>,
+    /// Absent if it is not in sight.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs_out: Option<Time>,
+    /// The same time at the fastest and the slowest growth of the past.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earliest: Option<Time>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latest: Option<Time>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backtest: Option<HeldOutError>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct CapacityPlan {
+    /// Soonest first.
+    pub items: Vec<CapacityOutlook>,
+    pub warnings: Vec<String>,
+}

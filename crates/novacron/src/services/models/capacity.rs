@@ -1,0 +1,70 @@
+//! The leader's series for capacity planning: the cluster's allocations, and the time that is left.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use novacron_analytics::capacity::{DEFAULT_WINDOW, plan};
+use novacron_control::compute::capacity;
+use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
+use novacron_model::monitoring::query::MetricsQuery;
+use novacron_model::{Node, Result, Time};
+use novacron_raft::RaftStore;
+use novacron_store::{Store, object};
+
+use crate::metrics::LeaderFlag;
+
+pub struct CapacityMetrics {
+    store: Arc<RaftStore>,
+    is_leader: LeaderFlag,
+    /// Each resource that is forecast to run out, and when.
+    deadlines: Mutex<Vec<(String, Time)>>,
+}
+
+impl CapacityMetrics {
+    pub fn new(store: Arc<RaftStore>, is_leader: LeaderFlag) -> Self {
+        Self { store, is_leader, deadlines: Mutex::default() }
+    }
+
+    pub async fn refresh(&self, metrics: &dyn MetricsQuery, now: Time) -> Result<()> {
+        let items = plan(metrics, &self.store.snapshot(), DEFAULT_WINDOW, now).await?.items;
+        let deadlines = items.into_iter().filter_map(|item| Some((item.name, item.runs_out?)));
+        *self.deadlines.lock().unwrap_or_else(PoisonError::into_inner) = deadlines.collect();
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl MetricSource for CapacityMetrics {
+    async fn collect(&self, out: &mut Scrape) {
+        if !(self.is_leader)() {
+            return;
+        }
+        let state = self.store.snapshot();
+        let mut totals = [0.0; 4];
+        for node in object::list::<Node>(&state, None) {
+            let Some(size) = capacity::of(&node) else { continue };
+            let allocated = capacity::allocated(&state, node.name());
+            totals[0] += float(allocated.cpu.0) / 1000.0;
+            totals[1] += float(size.cpu.0) / 1000.0;
+            totals[2] += float(allocated.memory.0);
+            totals[3] += float(size.memory.0);
+        }
+        let series = [
+            ("novacron_cluster_allocated_cpus", "CPUs allocated to VMs."),
+            ("novacron_cluster_allocatable_cpus", "CPUs of all nodes, with overcommitment."),
+            ("novacron_cluster_allocated_memory_bytes", "Memory allocated to VMs."),
+            ("novacron_cluster_allocatable_memory_bytes", "Memory that all nodes offer to VMs."),
+        ];
+        for ((name, help), total) in series.into_iter().zip(totals) {
+            out.gauge(name, help, &[], total);
+        }
+        for (name, deadline) in &*self.deadlines.lock().unwrap_or_else(PoisonError::into_inner) {
+            out.gauge(
+                "novacron_capacity_remaining_seconds",
+                "Forecast time until a resource runs out; absent if that is not in sight.",
+                &[("resource", name.as_str())],
+                float(deadline.since(super::now())) / 1000.0,
+            );
+        }
+    }
+}
