@@ -21,6 +21,9 @@ interface Hooks {
 
 const SILENCE_MS = 60_000 // the server sends a comment at least every 15 s
 const BATCH_MS = 100
+/** Under a steady flow of changes, fewer renders leave more time for scrolling. */
+const BUSY_BATCH_MS = 300
+const BUSY_CHANGES = 15
 const KINDS = [...ALL_KINDS.map(plural), 'events'].join(',')
 
 export class LiveStream {
@@ -30,6 +33,7 @@ export class LiveStream {
   private lostSince: Date | undefined
   private batch: Change[] = []
   private flushing = false
+  private busy = false
 
   constructor(
     private readonly project: string,
@@ -105,8 +109,9 @@ export class LiveStream {
       this.flushing = false
       const batch = this.batch
       this.batch = []
+      this.busy = batch.length >= BUSY_CHANGES
       if (!this.ended()) this.hooks.changes(batch)
-    }, BATCH_MS)
+    }, this.busy ? BUSY_BATCH_MS : BATCH_MS)
   }
 }
 

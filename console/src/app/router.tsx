@@ -62,6 +62,17 @@ const page = <P extends string>(path: P, component: Parameters<typeof createRout
 const systemPage = <P extends string>(path: P, component: Parameters<typeof createRoute>[0]['component']) =>
   createRoute({ getParentRoute: () => frame, path, component, validateSearch: readListSearch })
 
+/** The list is requested before the frame is rendered, so that the server and the browser work at the same time. */
+const vms = createRoute({
+  getParentRoute: () => project,
+  path: '/vms',
+  component: VmsPage,
+  beforeLoad: ({ params, preload }) => {
+    // The page shows the error.
+    if (!preload) queryClient.query({ queryKey: keys.list('vm', params.project), queryFn: () => fetchList('vm', params.project) }).catch(() => undefined)
+  },
+})
+
 const vm = lazyRouteComponent(() => import('../pages/vm/VmPage'), 'VmPage')
 const history = lazyRouteComponent(() => import('../pages/history/HistoryPage'), 'HistoryPage')
 const node = lazyRouteComponent(() => import('../pages/nodes/NodePage'), 'NodePage')
@@ -73,7 +84,7 @@ const routes = root.addChildren([
     home,
     project.addChildren([
       page('/', OverviewPage),
-      page('/vms', VmsPage),
+      vms,
       page('/vms/$name', vm),
       page('/vms/$name/$tab', vm),
       page('/launch', lazyRouteComponent(() => import('../pages/launch/LaunchPage'), 'LaunchPage')),

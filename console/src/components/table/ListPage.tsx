@@ -91,7 +91,7 @@ function List<T extends AnyObject>({
   const stateKey = JSON.stringify(state)
 
   const sortedRows = useMemo(() => {
-    const pass = items.filter((row) => matches(row, state.q, state.labels, texts(row)) && (where?.(row, state) ?? true))
+    const pass = items.filter((row) => matches(row, state.q, state.labels, state.q ? texts(row) : []) && (where?.(row, state) ?? true))
     return sortRows(pass, columns, order)
     // `stateKey` represents `state`, which is a new object on every render.
     // eslint-disable-next-line react-hooks/exhaustive-deps

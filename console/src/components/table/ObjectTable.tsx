@@ -1,7 +1,7 @@
 // A virtualized table with fixed-height rows, selection and a current row. `ListPage` supplies the rows.
 import { useVirtualizer } from '@tanstack/react-virtual'
 import { ArrowDown, ArrowUp } from 'lucide-react'
-import { memo, useCallback, useEffect, useRef } from 'react'
+import { memo, useCallback, useEffect, useMemo, useRef } from 'react'
 import type { AnyObject } from '../../api/types'
 import { useFlash } from '../hooks'
 import type { Row } from './stableRows'
@@ -35,13 +35,21 @@ export function ObjectTable<T extends AnyObject>(props: Props<T>) {
     count: rows.length,
     getScrollElement: () => box.current,
     estimateSize: () => ROW_PX,
-    overscan: 12,
-    getItemKey: (index) => rows[index]?.item.meta.uid ?? index,
+    overscan: 6,
   })
   const shown = virtual.getVirtualItems()
   useEffect(() => {
     if (current >= 0) virtual.scrollToIndex(current)
   }, [current, virtual])
+
+  // Each sticky cell is a layer of its own, so the actions stick only while the table scrolls sideways.
+  useEffect(() => {
+    const element = box.current
+    if (!element) return
+    const observer = new ResizeObserver(() => element.toggleAttribute('data-wide', element.scrollWidth > element.clientWidth))
+    for (const each of [element, ...element.children]) observer.observe(each)
+    return () => observer.disconnect()
+  }, [])
 
   const latest = useRef({ selected, onSelect })
   useEffect(() => {
@@ -113,7 +121,7 @@ function Gap({ height, width }: { height: number; width: number }) {
 
 function Head<T extends AnyObject>({ columns, rows, sort, onSort, selected, onSelect, selectable, label }: Props<T>) {
   const order = readSort(sort)
-  const uids = rows.filter((row) => selectable(row.item)).map((row) => row.item.meta.uid)
+  const uids = useMemo(() => rows.filter((row) => selectable(row.item)).map((row) => row.item.meta.uid), [rows, selectable])
   const all = uids.length > 0 && uids.every((uid) => selected.has(uid))
   const some = selected.size > 0 && !all
   const cell = 'sticky top-0 z-10 h-9 border-b border-line bg-panel px-2 font-medium text-dim first:pl-3'
@@ -195,7 +203,7 @@ function PlainRow<T extends AnyObject>({ row, index, columns, current, selected,
       {columns.map((column, at) => (
         <td
           key={column.id}
-          className={`h-9 border-b border-line px-2 py-0 first:pl-3 ${column.right ? 'text-right' : ''} ${at === 0 && !onToggle ? marker : ''} ${column.id === ACTIONS ? 'sticky right-0 bg-inherit' : ''}`}
+          className={`h-9 border-b border-line px-2 py-0 first:pl-3 ${column.right ? 'text-right' : ''} ${at === 0 && !onToggle ? marker : ''} ${column.id === ACTIONS ? 'right-0 bg-inherit in-data-wide:sticky' : ''}`}
         >
           <div className="truncate">{column.cell(row.item)}</div>
         </td>

@@ -36,10 +36,23 @@ export function nextSort(current: string, column: string): string {
 export function sortRows<T extends AnyObject>(rows: readonly T[], columns: readonly Column<T>[], text: string): T[] {
   const sort = readSort(text)
   const value = columns.find((column) => column.id === sort.column)?.sort ?? ((row: T) => row.meta.name)
-  const keyed = rows.map((row) => ({ row, value: keyOf(value(row)), name: keyOf(row.meta.name) }))
+  const keyed = rows.map((row) => sortKeys(row, value))
   const sign = sort.descending ? -1 : 1
   keyed.sort((a, b) => sign * compare(a.value, b.value) || compare(a.name, b.name))
   return keyed.map(({ row }) => row)
+}
+
+/** The keys of the rows that were sorted before. An update replaces few rows, and a changed row is a new object. */
+const known = new WeakMap<AnyObject, { raw: string | number; value: string | number; name: string | number }>()
+
+function sortKeys<T extends AnyObject>(row: T, valueOf: (row: T) => string | number) {
+  const raw = valueOf(row)
+  let keys = known.get(row)
+  if (keys?.raw !== raw) {
+    keys = { raw, value: keyOf(raw), name: keyOf(row.meta.name) }
+    known.set(row, keys)
+  }
+  return { row, value: keys.value, name: keys.name }
 }
 
 const DIGITS = 16
