@@ -13,6 +13,7 @@ const PAGES = [
   '/p/default/networks', '/p/default/groups', '/p/default/tasks', '/p/default/events', '/nodes', '/nodes/n1', '/nodes/n1/vms',
   '/nodes/n1/hardware', '/nodes/n1/without', '/nodes/n1/logs', '/nodes/n1/spec', '/cluster', '/placement', '/pools',
   ...['backups', 'backup-policies', 'dr-plans', 'repositories', 'backup-keys'].map((list) => `/p/default/${list}`), `${VM}/backups`,
+  ...['dashboards/cluster', 'dashboards/vm', 'saved-dashboards', 'explore', 'alerts', 'alert-rules', 'alert-routes', 'silences'].map((list) => `/p/default/${list}`),
   '/tokens', '/users', '/access', '/roles', '/organizations', '/quotas', '/history', '/history/events', '/history/tasks', '/settings', '/p/default/no-such-page', '/p/empty',
   ...['vms', 'volumes', 'images', 'networks', 'groups', 'tasks', 'events', 'launch'].map((list) => `/p/empty/${list}`),
 ]
@@ -35,6 +36,9 @@ const DIALOGS = [
   ['/p/default/launch', 'more', (page) => page.getByText(/^Advanced: pool/).click()],
   ['/p/default/networks', 'network', button('Create a network')],
   ['/p/default/groups', 'group', button('Create a placement group')],
+  ['/p/default/alert-rules', 'alert-rule', button('Create a rule')],
+  ['/p/default/alert-routes', 'alert-route', button('Create a route')],
+  ['/p/default/silences', 'silence', button('Create a silence')],
   ['/cluster', 'add-node', button('Add a node')],
   ['/pools', 'pool', button('Create a pool')],
   ['/tokens', 'token', button('Create a token')],

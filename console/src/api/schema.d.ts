@@ -72,6 +72,48 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/address-pools": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists address pools. */
+        get: operations["list_address_pools"];
+        put?: never;
+        /** Creates an address pool. */
+        post: operations["create_address_pool"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/address-pools/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one address pool. */
+        get: operations["get_address_pool"];
+        put?: never;
+        post?: never;
+        /** Deletes an address pool. */
+        delete: operations["delete_address_pool"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates an address pool.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_address_pool"];
+        trace?: never;
+    };
     "/v1/catalogue": {
         parameters: {
             query?: never;
@@ -188,6 +230,48 @@ export interface paths {
         options?: never;
         head?: never;
         patch?: never;
+        trace?: never;
+    };
+    "/v1/device-classes": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists device classes. */
+        get: operations["list_device_classes"];
+        put?: never;
+        /** Creates a device class. */
+        post: operations["create_device_class"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/device-classes/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one device class. */
+        get: operations["get_device_class"];
+        put?: never;
+        post?: never;
+        /** Deletes a device class. */
+        delete: operations["delete_device_class"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a device class.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_device_class"];
         trace?: never;
     };
     "/v1/events": {
@@ -1082,6 +1166,155 @@ export interface paths {
         patch: operations["patch_project"];
         trace?: never;
     };
+    "/v1/projects/{project}/alert-routes": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists alert routes. */
+        get: operations["list_alert_routes"];
+        put?: never;
+        /** Creates an alert route. */
+        post: operations["create_alert_route"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/alert-routes/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one alert route. */
+        get: operations["get_alert_route"];
+        put?: never;
+        post?: never;
+        /** Deletes an alert route. */
+        delete: operations["delete_alert_route"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates an alert route.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_alert_route"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/alert-routes/{name}/test": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Sends a test notification. `status.delivery` shows the result. */
+        post: operations["test_alert_route"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/alert-rules": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists alert rules. */
+        get: operations["list_alert_rules"];
+        put?: never;
+        /** Creates an alert rule. */
+        post: operations["create_alert_rule"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/alert-rules/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one alert rule. */
+        get: operations["get_alert_rule"];
+        put?: never;
+        post?: never;
+        /** Deletes an alert rule. */
+        delete: operations["delete_alert_rule"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates an alert rule.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_alert_rule"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/alerts": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists alerts. */
+        get: operations["list_alerts"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/alerts/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one alert. */
+        get: operations["get_alert"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/backup-jobs": {
         parameters: {
             query?: never;
@@ -1184,6 +1417,71 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/backup-policies": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists backup policies. */
+        get: operations["list_backup_policies"];
+        put?: never;
+        /** Creates a backup policy. */
+        post: operations["create_backup_policy"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/backup-policies/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one backup policy. */
+        get: operations["get_backup_policy"];
+        put?: never;
+        post?: never;
+        /** Deletes a backup policy. */
+        delete: operations["delete_backup_policy"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a backup policy.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_backup_policy"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/backup-policies/{name}/run": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Runs the policy now. */
+        post: operations["run_backup_policy"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/backups": {
         parameters: {
             query?: never;
@@ -1229,6 +1527,26 @@ export interface paths {
         patch: operations["patch_backup"];
         trace?: never;
     };
+    "/v1/projects/{project}/backups/{name}/attach": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Attaches one of the disks to a VM as a new read-only volume. */
+        post: operations["attach_backup"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/backups/{name}/restore": {
         parameters: {
             query?: never;
@@ -1243,6 +1561,177 @@ export interface paths {
         put?: never;
         /** Restores the VM or one of its disks, as a copy or in place. */
         post: operations["restore_backup"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/boot-tests": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists boot tests. */
+        get: operations["list_boot_tests"];
+        put?: never;
+        /** Creates a boot test. */
+        post: operations["create_boot_test"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/boot-tests/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one boot test. */
+        get: operations["get_boot_test"];
+        put?: never;
+        post?: never;
+        /** Deletes a boot test. */
+        delete: operations["delete_boot_test"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/dashboards": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists dashboards. */
+        get: operations["list_dashboards"];
+        put?: never;
+        /** Creates a dashboard. */
+        post: operations["create_dashboard"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/dashboards/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one dashboard. */
+        get: operations["get_dashboard"];
+        put?: never;
+        post?: never;
+        /** Deletes a dashboard. */
+        delete: operations["delete_dashboard"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a dashboard.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_dashboard"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/dr-plans": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists dr plans. */
+        get: operations["list_dr_plans"];
+        put?: never;
+        /** Creates a DR plan. */
+        post: operations["create_dr_plan"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/dr-plans/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one DR plan. */
+        get: operations["get_dr_plan"];
+        put?: never;
+        post?: never;
+        /** Deletes a DR plan. */
+        delete: operations["delete_dr_plan"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a DR plan.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_dr_plan"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/dr-plans/{name}/failover": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Restores the VMs under their own names and starts them in the plan's order. */
+        post: operations["failover_dr_plan"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/dr-plans/{name}/test": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Boots copies of the VMs without NICs in the plan's order, then deletes them. */
+        post: operations["test_dr_plan"];
         delete?: never;
         options?: never;
         head?: never;
@@ -1289,6 +1778,51 @@ export interface paths {
         options?: never;
         head?: never;
         patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/floating-ips": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists floating ips. */
+        get: operations["list_floating_ips"];
+        put?: never;
+        /** Creates a floating IP. */
+        post: operations["create_floating_ip"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/floating-ips/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one floating IP. */
+        get: operations["get_floating_ip"];
+        put?: never;
+        post?: never;
+        /** Deletes a floating IP. */
+        delete: operations["delete_floating_ip"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a floating IP.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_floating_ip"];
         trace?: never;
     };
     "/v1/projects/{project}/groups": {
@@ -1521,6 +2055,51 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/load-balancers": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists load balancers. */
+        get: operations["list_load_balancers"];
+        put?: never;
+        /** Creates a load balancer. */
+        post: operations["create_load_balancer"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/load-balancers/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one load balancer. */
+        get: operations["get_load_balancer"];
+        put?: never;
+        post?: never;
+        /** Deletes a load balancer. */
+        delete: operations["delete_load_balancer"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a load balancer.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_load_balancer"];
+        trace?: never;
+    };
     "/v1/projects/{project}/networks": {
         parameters: {
             query?: never;
@@ -1584,6 +2163,222 @@ export interface paths {
         options?: never;
         head?: never;
         patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/ports": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists ports. */
+        get: operations["list_ports"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/ports/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one port. */
+        get: operations["get_port"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/scaling-groups": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists scaling groups. */
+        get: operations["list_scaling_groups"];
+        put?: never;
+        /** Creates a scaling group. */
+        post: operations["create_scaling_group"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/scaling-groups/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one scaling group. */
+        get: operations["get_scaling_group"];
+        put?: never;
+        post?: never;
+        /** Deletes a scaling group. */
+        delete: operations["delete_scaling_group"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a scaling group.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_scaling_group"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/scaling-groups/{name}/retry": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Forgets failed members, so that a halted group or rollout continues. */
+        post: operations["retry_scaling_group"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/scaling-simulations": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Replays a scaling policy on past load.
+         * @description Compares it with Kubernetes' HPA rule at equal VM-hours. Nothing is changed.
+         */
+        post: operations["simulate_scaling"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/security-groups": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists security groups. */
+        get: operations["list_security_groups"];
+        put?: never;
+        /** Creates a security group. */
+        post: operations["create_security_group"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/security-groups/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one security group. */
+        get: operations["get_security_group"];
+        put?: never;
+        post?: never;
+        /** Deletes a security group. */
+        delete: operations["delete_security_group"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a security group.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_security_group"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/silences": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists silences. */
+        get: operations["list_silences"];
+        put?: never;
+        /** Creates a silence. */
+        post: operations["create_silence"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/silences/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one silence. */
+        get: operations["get_silence"];
+        put?: never;
+        post?: never;
+        /** Deletes a silence. */
+        delete: operations["delete_silence"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a silence.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_silence"];
         trace?: never;
     };
     "/v1/projects/{project}/snapshots": {
@@ -1709,6 +2504,74 @@ export interface paths {
         options?: never;
         head?: never;
         patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/tasks/{name}/trace": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /**
+         * Shows the trace of the request that began a task.
+         * @description Each node keeps its recent spans in memory, so an old trace is empty.
+         */
+        get: operations["get_task_trace"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/templates": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists templates. */
+        get: operations["list_templates"];
+        put?: never;
+        /** Creates a template. */
+        post: operations["create_template"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/templates/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one template. */
+        get: operations["get_template"];
+        put?: never;
+        post?: never;
+        /** Deletes a template. */
+        delete: operations["delete_template"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a template.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_template"];
         trace?: never;
     };
     "/v1/projects/{project}/usage": {
@@ -2765,6 +3628,28 @@ export interface paths {
         patch: operations["patch_token"];
         trace?: never;
     };
+    "/v1/traces/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /**
+         * Shows a trace by its id.
+         * @description Every response has the id of its trace in the header `Novacron-Trace`.
+         */
+        get: operations["get_trace"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/usage": {
         parameters: {
             query?: never;
@@ -2908,7 +3793,283 @@ export interface components {
             second_factor?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "backup" | "verify" | "prune" | "scan";
+        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "backup" | "verify" | "prune" | "scan" | "sync" | "run" | "test" | "failover";
+        AddressPool: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["AddressPoolSpec"];
+            status: components["schemas"]["AddressPoolStatus"];
+        };
+        AddressPoolDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["AddressPoolSpec"];
+        };
+        AddressPoolPage: {
+            items: components["schemas"]["AddressPool"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        AddressPoolPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["AddressPoolSpecPatch"];
+        };
+        AddressPoolSpec: {
+            /** @description Unused addresses of a LAN that the nodes are on. */
+            ranges: components["schemas"]["AddressRange"][];
+        };
+        AddressPoolSpecPatch: {
+            /** @description Unused addresses of a LAN that the nodes are on. */
+            ranges?: components["schemas"]["AddressRange"][];
+        };
+        AddressPoolStatus: {
+            /**
+             * Format: int32
+             * @description The number of floating IPs from this pool. Derived when read.
+             */
+            used?: number | null;
+        };
+        /** @description IPv4 addresses from `first` to `last`, inclusive. */
+        AddressRange: {
+            /** @example 192.0.2.10 */
+            first: string;
+            /** @example 192.0.2.50 */
+            last: string;
+        };
+        Alert: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["AlertSpec"];
+            status: components["schemas"]["AlertStatus"];
+        };
+        AlertDelivery: {
+            /** @description Why the latest attempt failed; absent if it succeeded. */
+            error?: string | null;
+            sent?: components["schemas"]["Time"] | null;
+            tested?: components["schemas"]["Time"] | null;
+        };
+        AlertEvaluation: {
+            fired?: components["schemas"]["Time"] | null;
+            resolved?: components["schemas"]["Time"] | null;
+            /** @description The names of the silences that suppress notifications of the alert. */
+            silenced_by?: string[];
+            /** @description One sentence that says what is wrong. */
+            summary: string;
+            /** @description When the summary was written. */
+            updated: components["schemas"]["Time"];
+        };
+        AlertPage: {
+            items: components["schemas"]["Alert"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        /** @enum {string} */
+        AlertReceiver: "webhook" | "slack" | "email" | "alertmanager";
+        AlertRoute: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["AlertRouteSpec"];
+            status: components["schemas"]["AlertRouteStatus"];
+        };
+        AlertRouteDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["AlertRouteSpec"];
+        };
+        AlertRoutePage: {
+            items: components["schemas"]["AlertRoute"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        AlertRoutePatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["AlertRouteSpecPatch"];
+        };
+        AlertRouteSpec: {
+            /** @description The sender of e-mail. */
+            from?: string | null;
+            /** @description Alerts with equal values of these labels share a notification. Defaults to `alertname`. */
+            group_by?: string[];
+            /** @description The minimum time between notifications of a group that has changed. Defaults to 5 min. */
+            group_interval?: components["schemas"]["Seconds"];
+            /** @description How long a new group waits for more alerts. Defaults to 30 s. */
+            group_wait?: components["schemas"]["Seconds"];
+            /** @description The labels that an alert must have. `*` in a value matches any text. */
+            matchers?: {
+                [key: string]: string;
+            };
+            /** @description Alerts of a lower severity are not sent. Defaults to `warning`. */
+            min_severity?: components["schemas"]["AlertSeverity"];
+            password?: components["schemas"]["Secret"] | null;
+            receiver?: components["schemas"]["AlertReceiver"];
+            /** @description The time between notifications of a group that has not changed. Defaults to 4 h. */
+            repeat_interval?: components["schemas"]["Seconds"];
+            /**
+             * @description Immutable. Defaults to `cluster` in the default project if the caller has the permission
+             *     system-wide, and to `project` otherwise.
+             */
+            scope?: components["schemas"]["AlertScope"];
+            /** @description Do not notify when an alert resolves. */
+            skip_resolved?: boolean;
+            /** @description The recipients of e-mail. */
+            to?: string[];
+            /**
+             * @description The receiver's URL. For e-mail: `smtp://HOST[:PORT]` (STARTTLS), `smtps://HOST[:PORT]`
+             *     (TLS) or `smtp+plain://HOST[:PORT]` (no encryption).
+             */
+            url: components["schemas"]["Secret"];
+            /** @description The user for HTTP basic authentication or SMTP. */
+            username?: string | null;
+        };
+        AlertRouteSpecPatch: {
+            from?: (string | null) | null;
+            group_by?: string[] | null;
+            group_interval?: components["schemas"]["Seconds"] | null;
+            group_wait?: components["schemas"]["Seconds"] | null;
+            matchers?: {
+                [key: string]: string;
+            } | null;
+            min_severity?: components["schemas"]["AlertSeverity"] | null;
+            password?: components["schemas"]["Secret"] | null;
+            receiver?: components["schemas"]["AlertReceiver"] | null;
+            repeat_interval?: components["schemas"]["Seconds"] | null;
+            scope?: components["schemas"]["AlertScope"] | null;
+            skip_resolved?: boolean | null;
+            to?: string[] | null;
+            url?: components["schemas"]["Secret"];
+            username?: (string | null) | null;
+        };
+        AlertRouteStatus: {
+            /** @description Writer: the leader's alerting service. */
+            delivery?: components["schemas"]["AlertDelivery"];
+            /** @description The scheme, host and port of the URL. Writer: admission. */
+            endpoint?: string;
+            test?: components["schemas"]["Time"] | null;
+        };
+        AlertRule: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["AlertRuleSpec"];
+            status: components["schemas"]["AlertRuleStatus"];
+        };
+        AlertRuleDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["AlertRuleSpec"];
+        };
+        AlertRulePage: {
+            items: components["schemas"]["AlertRule"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        AlertRulePatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["AlertRuleSpecPatch"];
+        };
+        AlertRuleSpec: {
+            /** @description A disabled rule is not evaluated, and its alerts resolve. */
+            disabled?: boolean;
+            /**
+             * @description The query. Empty for a built-in rule that checks the cluster state directly.
+             * @example rate(novacron_vm_cpu_seconds_total[5m]) > 0.9
+             */
+            expr?: string;
+            /** @description How long the condition must hold before the alert fires. */
+            for?: components["schemas"]["Seconds"];
+            /** @description Labels to add to the alerts, for routes and silences to match. */
+            labels?: {
+                [key: string]: string;
+            };
+            /**
+             * @description Immutable. Defaults to `cluster` in the default project if the caller has the permission
+             *     system-wide, and to `project` otherwise.
+             */
+            scope?: components["schemas"]["AlertScope"];
+            severity?: components["schemas"]["AlertSeverity"];
+            /** @description The sentence in notifications. It may contain `{{ $labels.NAME }}` and `{{ $value }}`. */
+            summary?: string;
+        };
+        AlertRuleSpecPatch: {
+            disabled?: boolean | null;
+            expr?: string | null;
+            for?: components["schemas"]["Seconds"] | null;
+            labels?: {
+                [key: string]: string;
+            } | null;
+            scope?: components["schemas"]["AlertScope"] | null;
+            severity?: components["schemas"]["AlertSeverity"] | null;
+            summary?: string | null;
+        };
+        AlertRuleStatus: {
+            /**
+             * @description The rule is part of NovaCron. It can be changed or disabled, but not deleted. Derived when
+             *     read.
+             */
+            built_in?: boolean;
+            /** @description Why the latest evaluation failed or was incomplete. Writer: the leader's alerting service. */
+            error?: string | null;
+        };
+        /**
+         * @description What a rule, route, silence or alert covers. Objects with scope `cluster` are stored in the
+         *     default project, and every operation on them needs its permission system-wide.
+         * @enum {string}
+         */
+        AlertScope: "project" | "cluster";
+        /** @enum {string} */
+        AlertSeverity: "info" | "warning" | "critical";
+        /** @description One occurrence of a rule's condition for one set of labels. Written by the leader. */
+        AlertSpec: {
+            /** @description A hash of the labels. It is the same for every occurrence. */
+            fingerprint: string;
+            /** @description The labels of the series and of the rule, with `alertname` and `severity`. */
+            labels: {
+                [key: string]: string;
+            };
+            /** @description The name of the rule. */
+            rule: string;
+            /** Format: uuid */
+            rule_uid: string;
+            scope: components["schemas"]["AlertScope"];
+            severity: components["schemas"]["AlertSeverity"];
+        };
+        /** @enum {string} */
+        AlertState: "pending" | "firing" | "resolved";
+        AlertStatus: {
+            /** @description Writer: the leader's alerting service. */
+            evaluation?: components["schemas"]["AlertEvaluation"];
+            /** @description Derived from `evaluation`. */
+            state?: components["schemas"]["AlertState"];
+        };
         Allocation: {
             cpu: components["schemas"]["MilliCpu"];
             /** @description The part of `memory` that is backed by huge pages. */
@@ -2916,6 +4077,18 @@ export interface components {
             memory: components["schemas"]["Bytes"];
             /** Format: int64 */
             vms: number;
+        };
+        /** @description A device that is reserved for a VM. */
+        AssignedDevice: {
+            address: string;
+            bus: components["schemas"]["DeviceBus"];
+            /** Format: int32 */
+            cell?: number | null;
+            class: components["schemas"]["Name"];
+            /** @description The other devices of its IOMMU group. They are reserved too, but the guest does not get them. */
+            group_members?: string[];
+            /** @description The guest does not start if another kind of device is at the address. */
+            id: string;
         };
         /** @description Body of `attach`. */
         AttachRequest: {
@@ -2982,6 +4155,33 @@ export interface components {
         };
         /** @enum {string} */
         AuditResult: "done" | "denied";
+        /** @description The outcome of the autoscaler's latest decision. */
+        AutoscalerStatus: {
+            /**
+             * Format: int32
+             * @description The CPUs of each member, once vertical scaling has changed them.
+             * @default null
+             */
+            cpus: number | null;
+            /**
+             * Format: int32
+             * @default 0
+             */
+            desired: number;
+            /** @default null */
+            memory: components["schemas"]["Bytes"] | null;
+            /** @default null */
+            resized: components["schemas"]["Time"] | null;
+            /** @default null */
+            scaled_in: components["schemas"]["Time"] | null;
+            /** @default null */
+            scaled_out: components["schemas"]["Time"] | null;
+            /**
+             * @description A metric is missing, so the group does not shrink.
+             * @default null
+             */
+            warning: string | null;
+        };
         /** @description Marks a member that has not rejoined after a recovery. No VM starts while any member is awaited. */
         Awaited: {
             /** @description When the cluster was recovered. */
@@ -3005,10 +4205,21 @@ export interface components {
              */
             task?: string | null;
         };
+        /**
+         * @description The protocol that the targets speak.
+         * @enum {string}
+         */
+        BackendProtocol: "http" | "http2" | "tcp" | "udp";
         Backup: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["BackupSpec"];
             status: components["schemas"]["BackupStatus"];
+        };
+        /** @description Body of `attach` of a backup. */
+        BackupAttachRequest: {
+            disk?: components["schemas"]["Name"] | null;
+            name?: components["schemas"]["Name"] | null;
+            vm?: components["schemas"]["Name"] | null;
         };
         /** @description A complete backup. It can be restored without any other. */
         BackupData: {
@@ -3032,6 +4243,8 @@ export interface components {
             /** Format: uuid */
             vm_uid: string;
         };
+        /** @enum {string} */
+        BackupDay: "mon" | "tue" | "wed" | "thu" | "fri" | "sat" | "sun";
         BackupDisk: {
             format: components["schemas"]["DiskFormat"];
             limits?: components["schemas"]["IoLimits"] | null;
@@ -3072,6 +4285,11 @@ export interface components {
              * @description The number of backups verified or scanned.
              */
             backups?: number;
+            /**
+             * Format: int64
+             * @description The number of backups that `sync` copied.
+             */
+            copied?: number;
             /** @description The ids of the backups that cannot be restored completely. */
             damaged_backups?: string[];
             /** @description Up to 100 damaged files, relative to the key's namespace. */
@@ -3082,17 +4300,26 @@ export interface components {
             freed?: components["schemas"]["Bytes"];
             /** @description Marked by `prune`; a prune after the grace period deletes it. */
             pending?: components["schemas"]["Bytes"];
+            /** @description Added to the repository by `sync`. */
+            stored?: components["schemas"]["Bytes"];
+            /** @description The space in use after `prune`, without `pending`. */
+            usage?: components["schemas"]["Bytes"];
             /** @description Read by `verify`. */
             verified?: components["schemas"]["Bytes"];
         };
         BackupJobSpec: {
             backup?: components["schemas"]["Name"] | null;
             bandwidth?: components["schemas"]["Bytes"] | null;
+            from?: components["schemas"]["Name"] | null;
             grace?: components["schemas"]["Seconds"] | null;
             /** @description The keys whose data the job covers. Defaults to all keys of the project. */
             keys?: components["schemas"]["Name"][];
             operation: components["schemas"]["BackupOperation"];
             repository: components["schemas"]["Name"];
+            /** @description For `sync`: copy only the backups that were created with all these labels. */
+            selector?: {
+                [key: string]: string;
+            };
         };
         BackupJobStatus: {
             location?: components["schemas"]["Location"] | null;
@@ -3128,7 +4355,7 @@ export interface components {
             exported?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        BackupOperation: "verify" | "prune" | "scan";
+        BackupOperation: "verify" | "prune" | "scan" | "sync";
         BackupPage: {
             items: components["schemas"]["Backup"][];
             /** @description Pass as `page_token` for the next page; absent on the last. */
@@ -3149,8 +4376,104 @@ export interface components {
             };
             spec?: components["schemas"]["BackupSpecPatch"];
         };
+        BackupPolicy: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["BackupPolicySpec"];
+            status: components["schemas"]["BackupPolicyStatus"];
+        };
+        BackupPolicyDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["BackupPolicySpec"];
+        };
+        BackupPolicyPage: {
+            items: components["schemas"]["BackupPolicy"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        BackupPolicyPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["BackupPolicySpecPatch"];
+        };
+        BackupPolicySpec: {
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            /** @description Boot each new backup without a network. */
+            boot_test?: boolean;
+            /** @description The time between boot tests of one VM. By default, every backup is tested. */
+            boot_test_interval?: components["schemas"]["Seconds"];
+            /** @description How long a guest may take to boot. Defaults to 5 minutes. */
+            boot_timeout?: components["schemas"]["Seconds"];
+            /** @description Applies to each VM in each of the two repositories. */
+            keep?: components["schemas"]["BackupRetention"];
+            /** @description The backup key. The key `default` is generated on first use. */
+            key?: components["schemas"]["Name"];
+            /** @description A VM is overdue if it has no new backup this long after a run was due. Defaults to 4 hours. */
+            overdue_after?: components["schemas"]["Seconds"];
+            /**
+             * Format: int32
+             * @description The number of VMs that are backed up at once.
+             */
+            parallel?: number;
+            /** @description Suspends scheduled runs. */
+            paused?: boolean;
+            quota?: components["schemas"]["Bytes"] | null;
+            replicate_to?: components["schemas"]["Name"] | null;
+            repository: components["schemas"]["Name"];
+            schedule?: components["schemas"]["BackupSchedule"];
+            /** @description Read all data back after a run. */
+            scrub?: boolean;
+            /** @description The time between scrubs. Defaults to 7 days. */
+            scrub_interval?: components["schemas"]["Seconds"];
+            /** @description Selects the VMs that have all these labels; all VMs of the project if empty. */
+            selector?: {
+                [key: string]: string;
+            };
+        };
+        BackupPolicySpecPatch: {
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            boot_test?: boolean | null;
+            boot_test_interval?: components["schemas"]["Seconds"] | null;
+            boot_timeout?: components["schemas"]["Seconds"] | null;
+            keep?: components["schemas"]["BackupRetentionPatch"] | null;
+            key?: components["schemas"]["Name"] | null;
+            overdue_after?: components["schemas"]["Seconds"] | null;
+            parallel?: number | null;
+            paused?: boolean | null;
+            quota?: components["schemas"]["Bytes"] | null;
+            replicate_to?: components["schemas"]["Name"] | null;
+            repository?: components["schemas"]["Name"];
+            schedule?: components["schemas"]["BackupSchedulePatch"] | null;
+            scrub?: boolean | null;
+            scrub_interval?: components["schemas"]["Seconds"] | null;
+            selector?: {
+                [key: string]: string;
+            } | null;
+        };
+        /** @enum {string} */
+        BackupPolicyState: "scheduled" | "running" | "paused" | "failed" | "overdue";
+        /** @description Writer of all sections: the policy controller. Admission of `run` creates `run`. */
+        BackupPolicyStatus: {
+            coverage?: components["schemas"]["PolicyCoverage"] | null;
+            last_run?: components["schemas"]["PolicyRun"] | null;
+            maintenance?: components["schemas"]["PolicyMaintenance"];
+            reason?: string | null;
+            run?: components["schemas"]["PolicyRun"] | null;
+            /** @description Derived from the other fields. */
+            state?: components["schemas"]["BackupPolicyState"];
+        };
         /** @description Body of `restore` of a backup. */
         BackupRestoreRequest: {
+            bandwidth?: components["schemas"]["Bytes"] | null;
             /** @description Give the new VM no network connection. */
             disconnected?: boolean;
             disk?: components["schemas"]["Name"] | null;
@@ -3159,12 +4482,68 @@ export interface components {
              *     and snapshots are kept.
              */
             in_place?: boolean;
+            /** @description Let the new VM run from the repository while its disks are filled in. They become qcow2. */
+            instant?: boolean;
             name?: components["schemas"]["Name"] | null;
             /** @description Connects the new VM's NICs to other networks. */
             networks?: components["schemas"]["NetworkMapping"][];
             pool?: components["schemas"]["Name"] | null;
             /** @description Desired run state of the new VM. Defaults to `stopped`. */
             run?: components["schemas"]["Run"];
+        };
+        /**
+         * @description Each rule keeps the newest backup of that many periods, counting only periods that have a
+         *     backup. A backup is kept if any rule keeps it. Without any rule, all backups are kept.
+         */
+        BackupRetention: {
+            /** Format: int32 */
+            daily?: number;
+            /** Format: int32 */
+            hourly?: number;
+            /**
+             * Format: int32
+             * @description The newest backups, whatever their period.
+             */
+            last?: number;
+            /** Format: int32 */
+            monthly?: number;
+            /**
+             * Format: int32
+             * @description Weeks start on Monday.
+             */
+            weekly?: number;
+            /** Format: int32 */
+            yearly?: number;
+        };
+        /**
+         * @description Each rule keeps the newest backup of that many periods, counting only periods that have a
+         *     backup. A backup is kept if any rule keeps it. Without any rule, all backups are kept.
+         */
+        BackupRetentionPatch: {
+            daily?: number | null;
+            hourly?: number | null;
+            last?: number | null;
+            monthly?: number | null;
+            weekly?: number | null;
+            yearly?: number | null;
+        };
+        BackupSchedule: {
+            /**
+             * @description The local time of the daily run. On a day that skips this time, the run is late by the
+             *     length of the gap. On a day that repeats it, only the first occurrence counts.
+             */
+            at?: components["schemas"]["TimeOfDay"];
+            /** @description Limits the runs to these days; every day if empty. */
+            days?: components["schemas"]["BackupDay"][];
+            every?: components["schemas"]["Seconds"] | null;
+            /** @description An IANA time zone, such as `Europe/Berlin`. It also defines the periods of the retention. */
+            time_zone?: string;
+        };
+        BackupSchedulePatch: {
+            at?: components["schemas"]["TimeOfDay"] | null;
+            days?: components["schemas"]["BackupDay"][] | null;
+            every?: components["schemas"]["Seconds"] | null;
+            time_zone?: string | null;
         };
         BackupSource: {
             /** @description The repository held no backup of this VM when this one was requested. */
@@ -3194,6 +4573,7 @@ export interface components {
         /** @enum {string} */
         BackupState: "creating" | "ready" | "damaged" | "failed" | "deleting";
         BackupStatus: {
+            boot_test?: components["schemas"]["BootTestResult"] | null;
             data?: components["schemas"]["BackupData"] | null;
             delete_error?: components["schemas"]["Error"] | null;
             error?: components["schemas"]["Error"] | null;
@@ -3243,6 +4623,275 @@ export interface components {
              */
             gain?: number | null;
         };
+        /** @description The names of a certificate. They are validated with HTTP-01, through an `http` listener. */
+        BalancerAcme: {
+            domains: string[];
+            /** @description The contact address of the ACME account. */
+            email?: string | null;
+        };
+        /** @description The names of a certificate. They are validated with HTTP-01, through an `http` listener. */
+        BalancerAcmePatch: {
+            domains?: string[];
+            email?: (string | null) | null;
+        };
+        /** @enum {string} */
+        BalancerAlgorithm: "round_robin" | "least_connections" | "random" | "source_hash" | "url_hash" | "consistent_hash";
+        /** @description A group of VMs, and how traffic is distributed over them. */
+        BalancerBackend: {
+            algorithm?: components["schemas"]["BalancerAlgorithm"];
+            connect_timeout?: components["schemas"]["Seconds"];
+            /**
+             * Format: int32
+             * @description Passive health check: consecutive failures after which a target is ejected; 0 disables it.
+             */
+            eject_after?: number;
+            /** @description How long an ejected target gets no traffic. Its next failure then ejects it again. */
+            eject_for?: components["schemas"]["Seconds"];
+            health?: components["schemas"]["BalancerHealthCheck"];
+            /** @description The project's VMs that have all of these labels are the targets. */
+            labels: {
+                [key: string]: string;
+            };
+            /**
+             * Format: int32
+             * @description Circuit breaker: the most concurrent requests or connections per target; 0 is unlimited.
+             */
+            max_active?: number;
+            name: components["schemas"]["Name"];
+            network?: components["schemas"]["Name"] | null;
+            /**
+             * Format: int32
+             * @description The port in the guests.
+             */
+            port: number;
+            protocol?: components["schemas"]["BackendProtocol"];
+            /** @description Sends the client's address to the targets. */
+            proxy_protocol?: components["schemas"]["ProxyProtocol"];
+            /** @description How long a target may take to start its response. */
+            response_timeout?: components["schemas"]["Seconds"];
+            /**
+             * Format: int32
+             * @description Further attempts after a failed connection, or a failed idempotent request without a body.
+             */
+            retries?: number;
+            /** @description The time over which a target that became healthy reaches its full weight. */
+            slow_start?: components["schemas"]["Seconds"];
+            /** @description The name of a cookie that keeps each client on one target. */
+            sticky_cookie?: string | null;
+        };
+        BalancerCertificate: {
+            /** @description The certificate and its intermediates, in PEM. */
+            chain: string;
+            /** @description The private key, in PEM. */
+            key: components["schemas"]["Secret"];
+        };
+        /** @enum {string} */
+        BalancerCheckKind: "auto" | "http" | "tcp" | "none";
+        /** @description How the proxy reaches a guest. */
+        BalancerEndpoint: {
+            /** @description One address; with `mac`, the addresses that the guest claims to have. */
+            addresses: string[];
+            /** Format: int32 */
+            check_port: number;
+            /** @description The host interface that leads to the guest. Absent for a port forward. */
+            device?: string | null;
+            /** @description An address is used only while it resolves to this MAC address on `device`. */
+            mac?: string | null;
+            /** Format: int32 */
+            port: number;
+        };
+        /** @description The active health check of a backend. */
+        BalancerHealthCheck: {
+            /**
+             * Format: int32
+             * @description Consecutive failures after which a healthy target is unhealthy.
+             * @default 3
+             */
+            fall: number;
+            /** @default 2 */
+            interval: components["schemas"]["Seconds"];
+            /** @default auto */
+            kind: components["schemas"]["BalancerCheckKind"];
+            /**
+             * @description The path of HTTP checks.
+             * @default /
+             */
+            path: string;
+            /**
+             * Format: int32
+             * @description Defaults to the backend's port.
+             * @default null
+             */
+            port: number | null;
+            /**
+             * Format: int32
+             * @description Consecutive passes after which an unhealthy target is healthy.
+             * @default 2
+             */
+            rise: number;
+            /** @default 2 */
+            timeout: components["schemas"]["Seconds"];
+        };
+        BalancerListener: {
+            backend?: components["schemas"]["Name"] | null;
+            /** Format: int32 */
+            port: number;
+            protocol: components["schemas"]["ListenerProtocol"];
+            /** @description For `http`: redirects every request to the first `https` listener. */
+            redirect_https?: boolean;
+            /**
+             * @description Addresses and prefixes of upstream proxies. Their connections must start with a PROXY
+             *     protocol header, which names the client.
+             */
+            trusted_proxies?: string[];
+        };
+        /** @description Where the proxy runs. */
+        BalancerPlacement: {
+            /** @description The address that the listeners bind to. */
+            address?: string;
+            /** @description The host name or address that clients connect to. */
+            host?: string;
+            node?: components["schemas"]["Name"] | null;
+            /** @description Why it has no node, or what is wrong with its node. */
+            reason?: string | null;
+        };
+        /**
+         * @description Limits against floods. 0 disables a limit. An address is an IPv4 address or an IPv6 /64; a
+         *     prefix is a /24 or a /48. Rates are per second, with a burst of one second.
+         */
+        BalancerProtection: {
+            /**
+             * Format: int32
+             * @description Violations within a minute after which an address is banned.
+             * @default 200
+             */
+            ban_after: number;
+            /** @default 300 */
+            ban_for: components["schemas"]["Seconds"];
+            /**
+             * Format: int32
+             * @default 50000
+             */
+            connection_rate: number;
+            /**
+             * Format: int32
+             * @default 1000
+             */
+            connection_rate_per_address: number;
+            /**
+             * Format: int32
+             * @default 4000
+             */
+            connection_rate_per_prefix: number;
+            /**
+             * Format: int32
+             * @default 50000
+             */
+            connections: number;
+            /**
+             * Format: int32
+             * @default 2000
+             */
+            connections_per_address: number;
+            /**
+             * Format: int32
+             * @default 8000
+             */
+            connections_per_prefix: number;
+            /**
+             * @description The time for a TLS handshake and for a request's headers.
+             * @default 10
+             */
+            header_timeout: components["schemas"]["Seconds"];
+            /**
+             * @description How long an HTTP connection without requests, or a UDP session, stays open.
+             * @default 60
+             */
+            idle_timeout: components["schemas"]["Seconds"];
+            /**
+             * Format: int32
+             * @description The lowest rate, in bytes per second, at which a client may send a body or read a response.
+             * @default 256
+             */
+            min_transfer_rate: number;
+            /**
+             * Format: int32
+             * @default 200000
+             */
+            request_rate: number;
+            /**
+             * Format: int32
+             * @default 5000
+             */
+            request_rate_per_address: number;
+            /**
+             * Format: int32
+             * @default 20000
+             */
+            request_rate_per_prefix: number;
+            /**
+             * @description How long a TCP or WebSocket connection without traffic stays open.
+             * @default 3600
+             */
+            tunnel_timeout: components["schemas"]["Seconds"];
+        };
+        /**
+         * @description Limits against floods. 0 disables a limit. An address is an IPv4 address or an IPv6 /64; a
+         *     prefix is a /24 or a /48. Rates are per second, with a burst of one second.
+         */
+        BalancerProtectionPatch: {
+            ban_after?: number | null;
+            ban_for?: components["schemas"]["Seconds"] | null;
+            connection_rate?: number | null;
+            connection_rate_per_address?: number | null;
+            connection_rate_per_prefix?: number | null;
+            connections?: number | null;
+            connections_per_address?: number | null;
+            connections_per_prefix?: number | null;
+            header_timeout?: components["schemas"]["Seconds"] | null;
+            idle_timeout?: components["schemas"]["Seconds"] | null;
+            min_transfer_rate?: number | null;
+            request_rate?: number | null;
+            request_rate_per_address?: number | null;
+            request_rate_per_prefix?: number | null;
+            tunnel_timeout?: components["schemas"]["Seconds"] | null;
+        };
+        BalancerRedirect: {
+            /** @description A URL or path. `{path}` is replaced by the request's path and query. */
+            location: string;
+            /**
+             * Format: int32
+             * @description 301, 302, 303, 307 or 308.
+             */
+            status?: number;
+        };
+        /** @description A rule for requests. All of its conditions must match. */
+        BalancerRoute: {
+            backend?: components["schemas"]["Name"] | null;
+            /** @description Headers and their exact values. */
+            headers?: {
+                [key: string]: string;
+            };
+            /** @description A host name, or `*.example.com` for its direct subdomains. */
+            host?: string | null;
+            /** @description A prefix of whole path segments: `/api` matches `/api/v1` but not `/apiary`. */
+            path?: string | null;
+            redirect?: components["schemas"]["BalancerRedirect"] | null;
+        };
+        BalancerTarget: {
+            backend: components["schemas"]["Name"];
+            endpoint?: components["schemas"]["BalancerEndpoint"] | null;
+            /** @description Identifies the VM, the backend and the guest's boot, so that a new boot is checked afresh. */
+            id: string;
+            mode: components["schemas"]["TargetMode"];
+            /** @description Why it is not active, or has no endpoint. */
+            reason?: string | null;
+            /** Format: uuid */
+            uid: string;
+            vm: string;
+            /** Format: int32 */
+            weight: number;
+        };
         /** @description Body of `POST /v1/session/attempts`. */
         BeginSignIn: {
             /** @description Use the device flow (RFC 8628), for clients other than browsers. */
@@ -3263,6 +4912,85 @@ export interface components {
                 ends: components["schemas"]["PortForward"][];
                 nic: number;
             };
+        };
+        /** @description What a node observed of a booting guest. */
+        BootProbe: {
+            /**
+             * Format: int64
+             * @description From the start of the guest to the signal or the timeout.
+             */
+            boot_ms: number;
+            /** @description The screen at that time, as a PNG in base64. */
+            screenshot?: string | null;
+            signal?: components["schemas"]["BootSignal"] | null;
+        };
+        /** @enum {string} */
+        BootSignal: "guest_agent" | "login_prompt";
+        BootTest: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["BootTestSpec"];
+            status: components["schemas"]["BootTestStatus"];
+        };
+        BootTestDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["BootTestSpec"];
+        };
+        BootTestGuest: {
+            /**
+             * Format: uuid
+             * @description The task that restores and starts the VM.
+             */
+            task: string;
+            /** Format: uuid */
+            uid: string;
+            vm: components["schemas"]["Name"];
+        };
+        BootTestPage: {
+            items: components["schemas"]["BootTest"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        BootTestResult: {
+            /**
+             * Format: int64
+             * @description How long the guest took to come up.
+             */
+            boot_ms?: number | null;
+            reason?: string | null;
+            state: components["schemas"]["BootTestState"];
+            /** @description The boot test's name. Only the latest test of a VM still exists. */
+            test: components["schemas"]["Name"];
+            time: components["schemas"]["Time"];
+        };
+        BootTestSource: {
+            /** Format: uuid */
+            backup_uid: string;
+            /** @description The VM that was backed up. */
+            vm: components["schemas"]["Name"];
+            /** Format: uuid */
+            vm_uid: string;
+        };
+        BootTestSpec: {
+            backup: components["schemas"]["Name"];
+            plan?: components["schemas"]["Name"] | null;
+            /** @description How long the guest may take to boot, and the VM to find a node. Defaults to 5 minutes. */
+            timeout?: components["schemas"]["Seconds"];
+        };
+        /** @enum {string} */
+        BootTestState: "restoring" | "booting" | "passed" | "failed" | "inconclusive";
+        BootTestStatus: {
+            guest?: components["schemas"]["BootTestGuest"] | null;
+            location?: components["schemas"]["Location"] | null;
+            probe?: components["schemas"]["BootProbe"] | null;
+            reason?: string | null;
+            result?: components["schemas"]["BootTestResult"] | null;
+            source?: components["schemas"]["BootTestSource"] | null;
+            /** @description Derived from the other fields. */
+            state?: components["schemas"]["BootTestState"];
         };
         /**
          * Format: int64
@@ -3473,6 +5201,17 @@ export interface components {
             /** Format: uuid */
             volume_uid: string;
         };
+        CoveredVm: {
+            last_backup?: components["schemas"]["Time"] | null;
+            last_boot_test?: components["schemas"]["Time"] | null;
+            last_replica?: components["schemas"]["Time"] | null;
+            name: components["schemas"]["Name"];
+            overdue: boolean;
+            /** @description Runs that were due before this time do not make the VM overdue. */
+            since: components["schemas"]["Time"];
+            /** Format: uuid */
+            uid: string;
+        };
         /** @description The feature set of an x86-64 CPU: a microarchitecture level plus additional features. */
         Cpu: {
             /** @description Features beyond the level, by their QEMU names, sorted. */
@@ -3499,15 +5238,129 @@ export interface components {
          * @example 0-3,8
          */
         CpuSet: string;
+        Dashboard: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["DashboardSpec"];
+            status: components["schemas"]["DashboardStatus"];
+        };
+        DashboardDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["DashboardSpec"];
+        };
+        DashboardPage: {
+            items: components["schemas"]["Dashboard"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        DashboardPanel: {
+            expr: string;
+            title: string;
+            unit?: components["schemas"]["DashboardUnit"];
+        };
+        DashboardPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["DashboardSpecPatch"];
+        };
+        DashboardSpec: {
+            panels?: components["schemas"]["DashboardPanel"][];
+        };
+        DashboardSpecPatch: {
+            panels?: components["schemas"]["DashboardPanel"][] | null;
+        };
+        DashboardStatus: {
+            /**
+             * Format: int64
+             * @description Number of panels. Derived when read.
+             */
+            panels?: number;
+        };
+        /** @enum {string} */
+        DashboardUnit: "number" | "bytes" | "bytes_per_second" | "ratio" | "seconds" | "per_second";
         /** @description The objects that a deletion removes and those that it keeps. */
         DeletePreview: {
             goes: components["schemas"]["ObjectRef"][];
             refusal?: components["schemas"]["Error"] | null;
             stays: components["schemas"]["ObjectRef"][];
         };
+        DeniedSource: {
+            /** @description An address or a prefix. */
+            source: string;
+            until?: components["schemas"]["Time"] | null;
+        };
         /** @description Body of `detach`. */
         DetachRequest: {
             volume: components["schemas"]["Name"];
+        };
+        /** @enum {string} */
+        DeviceBus: "pci" | "usb" | "mdev";
+        DeviceClass: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["DeviceClassSpec"];
+            status: components["schemas"]["DeviceClassStatus"];
+        };
+        DeviceClassDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["DeviceClassSpec"];
+        };
+        DeviceClassPage: {
+            items: components["schemas"]["DeviceClass"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        DeviceClassPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["DeviceClassSpecPatch"];
+        };
+        DeviceClassSpec: {
+            /**
+             * @description A device belongs to the class if it matches any of these: PCI vendor and product
+             *     (`10de:2236`), a PCI address (`0000:41:00.0`), `usb:VENDOR:PRODUCT` or `mdev:TYPE`.
+             */
+            match?: string[];
+        };
+        DeviceClassSpecPatch: {
+            match?: string[] | null;
+        };
+        /** @description Derived when read. */
+        DeviceClassStatus: {
+            /**
+             * Format: int32
+             * @description Those that neither a VM nor their host uses.
+             */
+            free?: number;
+            /**
+             * Format: int32
+             * @description Matching devices on all nodes.
+             */
+            total?: number;
+        };
+        /** @description A VM's request for devices of one class. */
+        DeviceRequest: {
+            class: components["schemas"]["Name"];
+            /** Format: int32 */
+            count?: number;
         };
         /**
          * @description A disk of a VM. If `volume` is absent on creation, a volume named `VM-DISK` is created from
@@ -3534,6 +5387,135 @@ export interface components {
             /** @description Slot 0 is not hot-pluggable. Virtio disks from slot 12 on are on the SCSI controller. */
             slot: number;
         };
+        /** @enum {string} */
+        DrMode: "test" | "failover";
+        DrPlan: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["DrPlanSpec"];
+            status: components["schemas"]["DrPlanStatus"];
+        };
+        DrPlanDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["DrPlanSpec"];
+        };
+        DrPlanPage: {
+            items: components["schemas"]["DrPlan"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        DrPlanPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["DrPlanSpecPatch"];
+        };
+        DrPlanSpec: {
+            /** @description How long each guest may take to boot. Defaults to 5 minutes. */
+            boot_timeout?: components["schemas"]["Seconds"];
+            /** @description Maps the networks of the other cluster to networks here. Others keep their names. */
+            networks?: components["schemas"]["NetworkMapping"][];
+            pool?: components["schemas"]["Name"] | null;
+            /** @description The repository that receives the other cluster's backups. */
+            repository: components["schemas"]["Name"];
+            rpo_target?: components["schemas"]["Seconds"] | null;
+            /** @description The time between scans of the repository for new backups. Defaults to 15 minutes. */
+            scan_interval?: components["schemas"]["Seconds"];
+            vms: components["schemas"]["DrVm"][];
+        };
+        DrPlanSpecPatch: {
+            boot_timeout?: components["schemas"]["Seconds"] | null;
+            networks?: components["schemas"]["NetworkMapping"][] | null;
+            pool?: components["schemas"]["Name"] | null;
+            repository?: components["schemas"]["Name"];
+            rpo_target?: components["schemas"]["Seconds"] | null;
+            scan_interval?: components["schemas"]["Seconds"] | null;
+            vms?: components["schemas"]["DrVm"][];
+        };
+        /** @enum {string} */
+        DrPlanState: "pending" | "ready" | "at_risk" | "testing" | "failing_over" | "failed_over" | "failed";
+        /** @description Writer of all sections: the DR plan controller. Admission of a verb creates `run`. */
+        DrPlanStatus: {
+            last_failover?: components["schemas"]["DrRun"] | null;
+            last_test?: components["schemas"]["DrRun"] | null;
+            readiness?: components["schemas"]["DrReadiness"] | null;
+            reason?: string | null;
+            rto?: components["schemas"]["MeasuredRto"] | null;
+            run?: components["schemas"]["DrRun"] | null;
+            /** @description Derived from the other fields. */
+            state?: components["schemas"]["DrPlanState"];
+        };
+        DrReadiness: {
+            /**
+             * Format: int64
+             * @description The generation of the spec at the start of the last scan.
+             */
+            generation: number;
+            recovery_point?: components["schemas"]["Time"] | null;
+            rpo_missed: boolean;
+            scan_error?: string | null;
+            /**
+             * Format: uuid
+             * @description The task of the scan in progress.
+             */
+            scan_task?: string | null;
+            scanned?: components["schemas"]["Time"] | null;
+            vms: components["schemas"]["RecoveryPoint"][];
+        };
+        /** @description Body of `test` and `failover`. */
+        DrRequest: {
+            before?: components["schemas"]["Time"] | null;
+        };
+        DrRun: {
+            before?: components["schemas"]["Time"] | null;
+            error?: string | null;
+            finished?: components["schemas"]["Time"] | null;
+            mode: components["schemas"]["DrMode"];
+            started: components["schemas"]["Time"];
+            /** Format: uuid */
+            task: string;
+            /** @description In start order. */
+            vms: components["schemas"]["DrRunVm"][];
+        };
+        DrRunVm: {
+            backup?: components["schemas"]["Name"] | null;
+            boot_test?: components["schemas"]["Name"] | null;
+            error?: string | null;
+            name: components["schemas"]["Name"];
+            /** Format: int32 */
+            order: number;
+            restored_as?: components["schemas"]["Name"] | null;
+            state: components["schemas"]["DrVmState"];
+            taken?: components["schemas"]["Time"] | null;
+            /** Format: uuid */
+            task?: string | null;
+            /** Format: uuid */
+            uid?: string | null;
+            /**
+             * Format: int64
+             * @description From the start of the run until the guest was up.
+             */
+            up_after_ms?: number | null;
+        };
+        DrVm: {
+            /** @description The VM's name in its backups. */
+            name: components["schemas"]["Name"];
+            /**
+             * Format: int32
+             * @description A VM starts when all VMs with a lower number are up or have failed.
+             */
+            order?: number;
+        };
+        /** @enum {string} */
+        DrVmState: "waiting" | "starting" | "up" | "failed" | "kept";
         DraftMeta: {
             annotations?: {
                 [key: string]: string;
@@ -3738,6 +5720,81 @@ export interface components {
         Firmware: "bios" | "uefi" | "uefi_secure";
         /** @enum {string} */
         Flaw: "missing" | "altered" | "unlinked" | "replaced";
+        FloatingIp: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["FloatingIpSpec"];
+            status: components["schemas"]["FloatingIpStatus"];
+        };
+        /** @description The ports that a floating IP's VMs resolve to. Their network's gateway translates it. */
+        FloatingIpBinding: {
+            network: components["schemas"]["Name"];
+            /** Format: uuid */
+            network_uid: string;
+            targets: components["schemas"]["FloatingIpTarget"][];
+        };
+        FloatingIpDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["FloatingIpSpec"];
+        };
+        /** @description A port of a floating IP that is forwarded to a VM. */
+        FloatingIpForward: {
+            /** Format: int32 */
+            guest_port: number;
+            /** Format: int32 */
+            port: number;
+            protocol?: components["schemas"]["Protocol"];
+            vm: components["schemas"]["Name"];
+        };
+        /** @description An object that listens on a floating IP itself. */
+        FloatingIpHolder: {
+            node?: components["schemas"]["Name"] | null;
+            object: components["schemas"]["ObjectRef"];
+            /** @description The TCP and UDP ports that the node accepts on the address. */
+            ports?: number[];
+        };
+        FloatingIpPage: {
+            items: components["schemas"]["FloatingIp"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        FloatingIpPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["FloatingIpSpecPatch"];
+        };
+        FloatingIpSpec: {
+            /** @description Defaults to a free address of the pool. */
+            address?: string | null;
+            /** @description Single ports that are forwarded to VMs on the same network. */
+            forwards?: components["schemas"]["FloatingIpForward"][];
+            pool?: components["schemas"]["Name"] | null;
+            vm?: components["schemas"]["Name"] | null;
+        };
+        FloatingIpSpecPatch: {
+            address?: (string | null) | null;
+            forwards?: components["schemas"]["FloatingIpForward"][] | null;
+            pool?: components["schemas"]["Name"] | null;
+            vm?: components["schemas"]["Name"] | null;
+        };
+        FloatingIpStatus: {
+            binding?: components["schemas"]["FloatingIpBinding"] | null;
+            holder?: components["schemas"]["FloatingIpHolder"] | null;
+        };
+        FloatingIpTarget: {
+            /** @description The host address of the VM's port. */
+            host_address: string;
+            vm: components["schemas"]["Name"];
+        };
         /**
          * @description The node that writes the marker file into a shared pool's directory. No other node writes one: a
          *     node that finds no marker does not have the shared storage mounted.
@@ -3888,6 +5945,7 @@ export interface components {
             cpu_model?: components["schemas"]["CpuModel"];
             /** Format: int32 */
             cpus: number;
+            devices?: components["schemas"]["DeviceRequest"][];
             disks?: components["schemas"]["Disk"][];
             firmware?: components["schemas"]["Firmware"];
             layout?: components["schemas"]["HardwareLayout"] | null;
@@ -3911,7 +5969,10 @@ export interface components {
             boot_cpus: number;
             /** @description The memory size at boot. It cannot be unplugged. */
             boot_memory: components["schemas"]["Bytes"];
-            /** @description `CPUs`, `RAM` or `NICs` while a change to them was started and is not known to be complete. */
+            /**
+             * @description `CPUs`, `RAM`, `NICs` or `host devices` while a change to them was started and is not known
+             *     to be complete.
+             */
             changing?: string[];
             /** @description The sizes of the hot-plugged memory modules, by slot. */
             dimms?: components["schemas"]["Bytes"][];
@@ -3958,6 +6019,29 @@ export interface components {
             since: components["schemas"]["Time"];
             /** @description How guests are shut down. */
             stop: components["schemas"]["StopOrder"];
+        };
+        /** @description A device of a node. */
+        HostDevice: {
+            /** @description The name in sysfs: `0000:41:00.0`, a USB port such as `1-2.3`, or a mediated device's UUID. */
+            address: string;
+            bus: components["schemas"]["DeviceBus"];
+            /**
+             * Format: int32
+             * @description The NUMA cell that it is attached to.
+             */
+            cell?: number | null;
+            /** @description The kind of PCI device, or the product name. */
+            description: string;
+            /** @description The host driver that is bound to it. */
+            driver?: string | null;
+            /** @description Vendor and product (`10de:2236`), or a mediated device's type (`nvidia-63`). */
+            id: string;
+            /** Format: int32 */
+            iommu_group?: number | null;
+            /** @description The physical function of a virtual function or a mediated device. */
+            parent?: string | null;
+            /** @description Why it cannot be passed through; absent if it can. */
+            unavailable?: string | null;
         };
         HypervisorReport: {
             /** @description `kvm`, `tcg` or `sim`. */
@@ -4095,6 +6179,9 @@ export interface components {
         } | {
             /** @description A client uploads it: `PUT …/images/{name}/content`. */
             upload: Record<string, never>;
+        } | {
+            /** @description The disks of a VM, copied for a template. Only the server sets it. */
+            vm: components["schemas"]["VmCopy"];
         };
         ImageSpec: {
             /** @description Free text such as `Debian 12`. */
@@ -4141,6 +6228,8 @@ export interface components {
             bandwidth?: components["schemas"]["Bytes"] | null;
             iops?: (number | null) | null;
         };
+        /** @enum {string} */
+        IpProtocol: "tcp" | "udp" | "icmp" | "any";
         JoinToken: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["JoinTokenSpec"];
@@ -4242,6 +6331,8 @@ export interface components {
         };
         /** @enum {string} */
         Level: "info" | "warning" | "error";
+        /** @enum {string} */
+        ListenerProtocol: "http" | "https" | "tcp" | "tls" | "tls_passthrough" | "udp";
         /** @description Progress of a running task. */
         Live: {
             /**
@@ -4262,6 +6353,92 @@ export interface components {
             step: string;
             /** Format: int64 */
             total?: number;
+        };
+        LoadBalancer: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["LoadBalancerSpec"];
+            status: components["schemas"]["LoadBalancerStatus"];
+        };
+        LoadBalancerDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["LoadBalancerSpec"];
+        };
+        LoadBalancerPage: {
+            items: components["schemas"]["LoadBalancer"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        LoadBalancerPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["LoadBalancerSpecPatch"];
+        };
+        LoadBalancerSpec: {
+            /** @description Keeps the most recent requests and connections in memory. */
+            access_log?: boolean;
+            acme?: components["schemas"]["BalancerAcme"] | null;
+            /**
+             * @description The node's address to listen on; all its IPv4 addresses by default.
+             * @example 192.0.2.10
+             */
+            address?: string | null;
+            /** @description Addresses and prefixes that are exempt from per-source limits and automatic bans. */
+            allow?: string[];
+            /** @description Groups of VMs that receive traffic. The first is the default for listeners. */
+            backends: components["schemas"]["BalancerBackend"][];
+            /** @description Chosen by the client's server name (SNI). The first is the default. */
+            certificates?: components["schemas"]["BalancerCertificate"][];
+            /** @description Sources whose traffic is dropped. */
+            deny?: components["schemas"]["DeniedSource"][];
+            /**
+             * @description How long a stop, restart, deletion or migration of a target waits for its open requests and
+             *     connections.
+             */
+            drain_timeout?: components["schemas"]["Seconds"];
+            listeners: components["schemas"]["BalancerListener"][];
+            node?: components["schemas"]["Name"] | null;
+            protection?: components["schemas"]["BalancerProtection"];
+            /** @description The first matching route applies. Without a match, the listener's backend is used. */
+            routes?: components["schemas"]["BalancerRoute"][];
+        };
+        LoadBalancerSpecPatch: {
+            access_log?: boolean | null;
+            acme?: components["schemas"]["BalancerAcmePatch"] | null;
+            address?: (string | null) | null;
+            allow?: string[] | null;
+            /** @description Groups of VMs that receive traffic. The first is the default for listeners. */
+            backends?: components["schemas"]["BalancerBackend"][];
+            certificates?: components["schemas"]["BalancerCertificate"][] | null;
+            deny?: components["schemas"]["DeniedSource"][] | null;
+            drain_timeout?: components["schemas"]["Seconds"] | null;
+            listeners?: components["schemas"]["BalancerListener"][];
+            node?: components["schemas"]["Name"] | null;
+            protection?: components["schemas"]["BalancerProtectionPatch"] | null;
+            routes?: components["schemas"]["BalancerRoute"][] | null;
+        };
+        /** @enum {string} */
+        LoadBalancerState: "pending" | "ready" | "degraded" | "unavailable" | "failed";
+        LoadBalancerStatus: {
+            placement?: components["schemas"]["BalancerPlacement"] | null;
+            proxy?: components["schemas"]["ProxyReport"] | null;
+            /** @description Derived: explains the state, if needed. */
+            reason?: string | null;
+            refused?: components["schemas"]["RefusedSpec"] | null;
+            selection?: components["schemas"]["TargetSet"] | null;
+            /** @description Derived from the other fields. */
+            state?: components["schemas"]["LoadBalancerState"];
+            /** @description Derived: one entry per VM and backend. */
+            targets?: components["schemas"]["TargetStatus"][];
         };
         /** @description The node that holds a file. */
         Location: {
@@ -4288,10 +6465,61 @@ export interface components {
              */
             task: string;
         };
+        MeasuredRto: {
+            /**
+             * Format: int64
+             * @description From the request until the last guest was up.
+             */
+            duration_ms: number;
+            measured: components["schemas"]["Time"];
+            mode: components["schemas"]["DrMode"];
+        };
         Member: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["MemberSpec"];
             status: components["schemas"]["MemberStatus"];
+        };
+        /**
+         * @description What a running member must pass to be healthy.
+         * @enum {string}
+         */
+        MemberCheck: "auto" | "agent" | "running";
+        /** @description Recent failures of new members. */
+        MemberFailure: {
+            /** Format: int32 */
+            count: number;
+            /** @description No member is created from this version until the verb `retry` is used. */
+            halted: boolean;
+            /** @description What happened to the last one. */
+            reason: string;
+            /** @description No member is created from this version before this time. */
+            retry_at: components["schemas"]["Time"];
+            template: components["schemas"]["TemplateRef"];
+        };
+        MemberHealth: {
+            /** @default auto */
+            check: components["schemas"]["MemberCheck"];
+            /**
+             * @description A new member that is not healthy after this time has failed.
+             * @default 600
+             */
+            startup_timeout: components["schemas"]["Seconds"];
+            /**
+             * @description A member that is unhealthy for this long is replaced.
+             * @default 60
+             */
+            timeout: components["schemas"]["Seconds"];
+            /**
+             * @description Minimum time from the start of a guest until it serves or is paused.
+             * @default 0
+             */
+            warm_up: components["schemas"]["Seconds"];
+        };
+        MemberHealthPatch: {
+            check?: components["schemas"]["MemberCheck"] | null;
+            startup_timeout?: components["schemas"]["Seconds"] | null;
+            timeout?: components["schemas"]["Seconds"] | null;
+            warm_up?: components["schemas"]["Seconds"] | null;
         };
         MemberPage: {
             items: components["schemas"]["Member"][];
@@ -4313,6 +6541,8 @@ export interface components {
             };
             spec?: components["schemas"]["MemberSpecPatch"];
         };
+        /** @enum {string} */
+        MemberPhase: "pending" | "starting" | "warm" | "serving" | "unhealthy" | "draining" | "deleting";
         /**
          * @description The role of a member. A majority of the voters must be reachable for quorum.
          * @enum {string}
@@ -4343,6 +6573,12 @@ export interface components {
             replica?: boolean | null;
             role?: components["schemas"]["MemberRole"] | null;
         };
+        /**
+         * @description The failure domains over which members are spread, by a preferred anti-affinity rule in the
+         *     placement group `NAME-spread`.
+         * @enum {string}
+         */
+        MemberSpread: "node" | "zone" | "none";
         /** @description Stored status of a member; live status is in [`crate::cluster::ClusterView`]. */
         MemberStatus: {
             awaited?: components["schemas"]["Awaited"] | null;
@@ -4490,6 +6726,8 @@ export interface components {
             cpu: components["schemas"]["MilliCpu"];
             /** @description Timeout, counted from `began`. The migration is rolled back when it expires. */
             deadline: components["schemas"]["Seconds"];
+            /** @description The host devices that are reserved on the target, for a stopped VM. */
+            devices?: components["schemas"]["AssignedDevice"][];
             /** @description Disks to copy because the target has no access to their pools. */
             disks?: components["schemas"]["MovingDisk"][];
             failure?: components["schemas"]["Error"] | null;
@@ -4614,8 +6852,12 @@ export interface components {
             meta: components["schemas"]["DraftMeta"];
             spec: components["schemas"]["NetworkSpec"];
         };
+        /** @description The node that translates a managed network's outbound traffic and floating IPs. */
+        NetworkGateway: {
+            node?: components["schemas"]["Name"] | null;
+        };
         /** @enum {string} */
-        NetworkKind: "user" | "bridge";
+        NetworkKind: "user" | "bridge" | "managed";
         NetworkMapping: {
             /** @description A network's name in the backup. */
             from: components["schemas"]["Name"];
@@ -4648,22 +6890,56 @@ export interface components {
             };
             spec?: components["schemas"]["NetworkSpecPatch"];
         };
+        /** @description The identity of a managed network on the wire. */
+        NetworkSegment: {
+            /**
+             * Format: int32
+             * @description Unique in the cluster. The VXLAN identifiers and host addresses are derived from it.
+             */
+            number: number;
+        };
         NetworkSpec: {
             /** @description For kind `bridge`: the Linux bridge, which must exist on every node that uses the network. */
             bridge?: string | null;
+            /** @description For kind `bridge`: block spoofing, and apply security groups and bandwidth limits. */
+            filter?: boolean;
             kind?: components["schemas"]["NetworkKind"];
+            /**
+             * Format: int32
+             * @description For kind `managed`: 50 bytes less than the MTU between the nodes. Defaults to 1450.
+             */
+            mtu?: number | null;
+            /** @description For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's. */
+            subnet?: string | null;
+            /** @description For kind `managed`: an optional IPv6 /64. */
+            subnet6?: string | null;
+            /**
+             * Format: int32
+             * @description For kind `bridge`: the 802.1Q tag of the guests' frames on the bridge.
+             */
+            vlan?: number | null;
         };
         NetworkSpecPatch: {
             bridge?: (string | null) | null;
+            filter?: boolean | null;
             kind?: components["schemas"]["NetworkKind"] | null;
+            mtu?: (number | null) | null;
+            subnet?: (string | null) | null;
+            subnet6?: (string | null) | null;
+            vlan?: (number | null) | null;
         };
         /** @enum {string} */
         NetworkState: "pending" | "ready" | "failed";
         NetworkStatus: {
-            /** @description For kind `bridge`: one section per node that has checked it. Writer: that node's agent. */
+            gateway?: components["schemas"]["NetworkGateway"] | null;
+            /**
+             * @description One section per node that has checked the network, except for kind `user`. Writer: that
+             *     node's agent.
+             */
             nodes?: components["schemas"]["NetworkNode"][];
             /** @description Derived: why the network is not ready on some node. */
             reason?: string | null;
+            segment?: components["schemas"]["NetworkSegment"] | null;
             /** @description Derived from the other fields. */
             state?: components["schemas"]["NetworkState"];
         };
@@ -4681,10 +6957,24 @@ export interface components {
             spec: components["schemas"]["TokenSpec"];
         };
         Nic: {
+            /** @description Further source addresses that the guest may use, as a router or for VRRP. */
+            allowed_addresses?: string[];
+            /**
+             * Format: int32
+             * @description The limit for each direction, in Mbit/s. Only on managed and filtered networks.
+             */
+            bandwidth_mbps?: number | null;
+            /**
+             * @description The IPv4 address. On a managed network it defaults to a free one. On a filtered bridge
+             *     network it restricts the guest to this source address.
+             */
+            ip?: string | null;
             model?: components["schemas"]["NicModel"] | null;
             network?: components["schemas"]["Name"] | null;
-            /** @description Only on networks of kind `user`. */
+            /** @description Ports of the VM's node that are forwarded to the guest. Not on networks of kind `bridge`. */
             ports?: components["schemas"]["PortForward"][];
+            /** @description Without any, all traffic passes. Only on managed and filtered networks. */
+            security_groups?: components["schemas"]["Name"][];
         };
         /** @enum {string} */
         NicModel: "virtio" | "e1000e";
@@ -4746,6 +7036,8 @@ export interface components {
              * @description Physical CPUs that guests may use.
              */
             cpus: number;
+            /** @description PCI, USB and mediated devices. */
+            devices?: components["schemas"]["HostDevice"][];
             /** @description Host name of the machine. */
             hostname: string;
             /** @description The part of `memory` that the kernel has set aside as 2 MiB pages. */
@@ -4955,6 +7247,8 @@ export interface components {
             cells?: components["schemas"]["CellShare"][];
             /** @description CPU reserved for this VM on the node. */
             cpu?: components["schemas"]["MilliCpu"];
+            /** @description The host devices that are reserved for this VM. */
+            devices?: components["schemas"]["AssignedDevice"][];
             /**
              * Format: int64
              * @description Incremented whenever `node` changes. A holder of an older epoch may no longer act on the VM.
@@ -4976,6 +7270,63 @@ export interface components {
             /** @description The guest reports kernel panics through a PCI device; otherwise through an ISA device. */
             pvpanic_pci: boolean;
         };
+        PolicyCoverage: {
+            /**
+             * Format: int64
+             * @description The generation of the spec that `next` follows from.
+             */
+            generation: number;
+            next?: components["schemas"]["Time"] | null;
+            /** @description The selected VMs. Changes of labels appear within a minute. */
+            vms: components["schemas"]["CoveredVm"][];
+        };
+        PolicyMaintenance: {
+            replica_scrubbed?: components["schemas"]["Time"] | null;
+            scrubbed?: components["schemas"]["Time"] | null;
+            /** @description The space that counts against `quota`: measured by each prune, plus later backups. */
+            usage?: components["schemas"]["Bytes"];
+        };
+        PolicyRun: {
+            /** @description The first 20 failures. */
+            errors?: string[];
+            finished?: components["schemas"]["Time"] | null;
+            started: components["schemas"]["Time"];
+            step: components["schemas"]["PolicyStep"];
+            step_started: components["schemas"]["Time"];
+            /**
+             * Format: uuid
+             * @description The task of the job or boot test that the step waits for.
+             */
+            step_task?: string | null;
+            /**
+             * Format: uuid
+             * @description The task of a run that a user requested.
+             */
+            task?: string | null;
+            vms: components["schemas"]["PolicyRunVm"][];
+        };
+        PolicyRunVm: {
+            /** Format: int32 */
+            attempts: number;
+            backup?: components["schemas"]["Name"] | null;
+            /** @description Why the last attempt failed. */
+            error?: string | null;
+            name: components["schemas"]["Name"];
+            retry_at?: components["schemas"]["Time"] | null;
+            state: components["schemas"]["PolicyVmState"];
+            /**
+             * Format: uuid
+             * @description The task of the running backup.
+             */
+            task?: string | null;
+        };
+        /**
+         * @description The steps of a run, in order. A failed step does not stop the later ones.
+         * @enum {string}
+         */
+        PolicyStep: "check_quota" | "back_up" | "replicate" | "scrub" | "scrub_replica" | "boot_test" | "expire" | "prune" | "prune_replica" | "done";
+        /** @enum {string} */
+        PolicyVmState: "pending" | "running" | "succeeded" | "failed";
         Pool: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["PoolSpec"];
@@ -5058,6 +7409,18 @@ export interface components {
             /** @description Size of the file system that holds the pool. */
             total: components["schemas"]["Bytes"];
         };
+        Port: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["PortSpec"];
+            status: components["schemas"]["PortStatus"];
+        };
+        /** @description The nodes that have the port. */
+        PortBinding: {
+            incoming?: components["schemas"]["Name"] | null;
+            /** @description The running guest was migrated, so it may have TCP connections that its node has not seen. */
+            migrated?: boolean;
+            node?: components["schemas"]["Name"] | null;
+        };
         /** @description A host port forwarded to the guest. */
         PortForward: {
             /** @example 127.0.0.1 */
@@ -5068,6 +7431,49 @@ export interface components {
             host: number;
             protocol?: components["schemas"]["Protocol"];
         };
+        PortPage: {
+            items: components["schemas"]["Port"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        PortSpec: {
+            /** @description Further source addresses that the guest may use. */
+            allowed_addresses?: string[];
+            /**
+             * Format: int32
+             * @description The limit for each direction, in Mbit/s.
+             */
+            bandwidth_mbps?: number | null;
+            /** @description Ports of the VM's node that are forwarded to the guest. */
+            forwards?: components["schemas"]["PortForward"][];
+            /** @description The address at which nodes reach the port; unique in the cluster. Only on managed networks. */
+            host_address?: string | null;
+            ipv4?: string | null;
+            ipv6?: string | null;
+            mac: string;
+            network: components["schemas"]["Name"];
+            /** Format: uuid */
+            network_uid: string;
+            /**
+             * Format: int32
+             * @description The index of the NIC in its VM.
+             */
+            nic: number;
+            security_groups?: components["schemas"]["Name"][];
+            vm: components["schemas"]["Name"];
+            /** Format: uuid */
+            vm_uid: string;
+        };
+        PortStatus: {
+            /** @description Writer: the planner of the port's VM. */
+            binding?: components["schemas"]["PortBinding"];
+        };
+        /** @enum {string} */
+        PredictiveMode: "off" | "forecast_only" | "on";
         /**
          * @description Guest OS preset: selects devices for which the guest has drivers.
          *
@@ -5256,11 +7662,13 @@ export interface components {
             spec?: components["schemas"]["ProjectSpecPatch"];
         };
         ProjectSpec: {
+            default_network?: components["schemas"]["Name"] | null;
             description?: string;
             /** @description Whether the scheduler prefers the least or the most allocated eligible node. */
             placement?: components["schemas"]["PlacementPolicy"];
         };
         ProjectSpecPatch: {
+            default_network?: components["schemas"]["Name"] | null;
             description?: string | null;
             placement?: components["schemas"]["PlacementPolicy"] | null;
         };
@@ -5368,6 +7776,31 @@ export interface components {
              */
             users?: number;
         };
+        /** @enum {string} */
+        ProxyProtocol: "none" | "v1" | "v2";
+        /** @description The state of the proxy, as its node observes it. */
+        ProxyReport: {
+            /** @description Why the last ACME order failed. */
+            acme_error?: string | null;
+            certificate_expiry?: components["schemas"]["Time"] | null;
+            error?: components["schemas"]["Error"] | null;
+            /** @description Why the kernel does not enforce the deny list; the proxy then enforces it alone. */
+            firewall_error?: string | null;
+            node: components["schemas"]["Name"];
+            /**
+             * Format: int64
+             * @description The latest spec generation that the node has tried to apply.
+             */
+            observed_generation: number;
+            /** Format: int32 */
+            pid?: number | null;
+            /**
+             * Format: int64
+             * @description The version of `selection` that the proxy uses.
+             */
+            selection_version?: number;
+            targets?: components["schemas"]["TargetReport"][];
+        };
         Quota: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["QuotaSpec"];
@@ -5458,6 +7891,12 @@ export interface components {
         RecoveryCodes: {
             codes: string[];
         };
+        /** @description A VM's newest undamaged backup. */
+        RecoveryPoint: {
+            backup?: components["schemas"]["Name"] | null;
+            taken?: components["schemas"]["Time"] | null;
+            vm: components["schemas"]["Name"];
+        };
         /** @description Body of `POST /v1/session/refresh`. Browsers send their cookie instead. */
         RefreshSession: {
             refresh: string;
@@ -5471,6 +7910,12 @@ export interface components {
              * Format: int64
              * @description The generation that was tried.
              */
+            generation: number;
+        };
+        /** @description A spec that the node could not apply, so that the previous one was restored. */
+        RefusedSpec: {
+            error: components["schemas"]["Error"];
+            /** Format: int64 */
             generation: number;
         };
         /** @description A dry run that shows where a node's VMs would be placed without that node. */
@@ -5557,7 +8002,7 @@ export interface components {
          */
         RestartPolicy: "on_failure" | "always" | "never";
         /** @enum {string} */
-        RestoreMode: "copy" | "in_place";
+        RestoreMode: "copy" | "in_place" | "instant" | "read_only";
         /** @enum {string} */
         RestorePhase: "writing" | "done" | "abandoned";
         /** @description The progress of a restore that continues after its volume is ready. */
@@ -5687,6 +8132,349 @@ export interface components {
             /** @description `https://HOST[:PORT]/BUCKET[/PREFIX]`, or the same with `http`. */
             url?: string;
         };
+        /** @enum {string} */
+        ScalingDay: "mon" | "tue" | "wed" | "thu" | "fri" | "sat" | "sun";
+        /** @description One decision of the autoscaler, with everything that it was based on. */
+        ScalingDecision: {
+            /**
+             * Format: int32
+             * @description The desired size before and after. They are equal if members were resized or a change was
+             *     held back.
+             */
+            from: number;
+            inputs: components["schemas"]["ScalingInput"][];
+            /**
+             * Format: int32
+             * @description The size that the forecast asked for, also in forecast-only mode.
+             */
+            predicted?: number | null;
+            /**
+             * Format: int32
+             * @description The size that targets and steps asked for.
+             */
+            reactive: number;
+            reason: string;
+            /**
+             * Format: int32
+             * @description The minimum of the active schedules.
+             */
+            scheduled?: number | null;
+            /**
+             * Format: int32
+             * @description The number of members that were serving.
+             */
+            serving: number;
+            time: components["schemas"]["Time"];
+            /** Format: int32 */
+            to: number;
+        };
+        /** @description The members of a group and the progress of its rollout. */
+        ScalingFleet: {
+            /**
+             * @description Why the group cannot reach its size.
+             * @default null
+             */
+            blocked: string | null;
+            /** @default null */
+            failure: components["schemas"]["MemberFailure"] | null;
+            /**
+             * @description Oldest first.
+             * @default []
+             */
+            members: components["schemas"]["ScalingMember"][];
+            /**
+             * @description The labels by which the load balancer selects the members in service.
+             * @default {}
+             */
+            selector: {
+                [key: string]: string;
+            };
+            /**
+             * Format: int64
+             * @description The number in the name of the latest member.
+             * @default 0
+             */
+            sequence: number;
+            /** @default null */
+            stable: components["schemas"]["TemplateRef"] | null;
+            /** @default null */
+            startup: components["schemas"]["Seconds"] | null;
+            /** @default null */
+            wanted: components["schemas"]["TemplateRef"] | null;
+        };
+        ScalingGroup: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["ScalingGroupSpec"];
+            status: components["schemas"]["ScalingGroupStatus"];
+        };
+        ScalingGroupDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["ScalingGroupSpec"];
+        };
+        ScalingGroupPage: {
+            items: components["schemas"]["ScalingGroup"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        ScalingGroupPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["ScalingGroupSpecPatch"];
+        };
+        ScalingGroupSpec: {
+            backend?: components["schemas"]["Name"] | null;
+            health?: components["schemas"]["MemberHealth"];
+            load_balancer?: components["schemas"]["Name"] | null;
+            policy: components["schemas"]["ScalingPolicy"];
+            rollout?: components["schemas"]["TemplateRollout"];
+            /** @description Cannot be changed. */
+            spread?: components["schemas"]["MemberSpread"];
+            /** @description Changing the template or its version starts a rollout. */
+            template: components["schemas"]["Name"];
+            /**
+             * Format: int64
+             * @description Defaults to the latest version, so that each change of the template is rolled out.
+             */
+            template_version?: number | null;
+            /**
+             * Format: int32
+             * @description The number of booted, paused members to keep in reserve. They do not count towards `max`.
+             */
+            warm?: number;
+        };
+        ScalingGroupSpecPatch: {
+            backend?: components["schemas"]["Name"] | null;
+            health?: components["schemas"]["MemberHealthPatch"] | null;
+            load_balancer?: components["schemas"]["Name"] | null;
+            policy?: components["schemas"]["ScalingPolicyPatch"];
+            rollout?: components["schemas"]["TemplateRolloutPatch"] | null;
+            spread?: components["schemas"]["MemberSpread"] | null;
+            template?: components["schemas"]["Name"];
+            template_version?: (number | null) | null;
+            warm?: number | null;
+        };
+        /** @enum {string} */
+        ScalingGroupState: "steady" | "scaling" | "updating" | "blocked" | "halted" | "deleting";
+        ScalingGroupStatus: {
+            autoscaler?: components["schemas"]["AutoscalerStatus"] | null;
+            /** @description The latest decisions, oldest first. Writer: the autoscaler. */
+            decisions?: components["schemas"]["ScalingDecision"][];
+            /**
+             * Format: int32
+             * @description Derived: the number of members that should serve.
+             */
+            desired?: number;
+            /** @description Writer: the group's planner; admission of `retry` removes the failure. */
+            fleet?: components["schemas"]["ScalingFleet"];
+            reason?: string | null;
+            /**
+             * Format: int32
+             * @description Derived: the number of healthy members in service.
+             */
+            serving?: number;
+            /** @description Derived from the other fields. */
+            state?: components["schemas"]["ScalingGroupState"];
+            /**
+             * Format: int32
+             * @description Derived: the number of paused members in reserve.
+             */
+            warm?: number;
+        };
+        /** @description The value of one metric at a decision. */
+        ScalingInput: {
+            /** @description Whether all members and nodes had reported. */
+            complete: boolean;
+            metric: components["schemas"]["ScalingMetric"];
+            /**
+             * Format: double
+             * @description The target's value; absent for a step and for vertical scaling.
+             */
+            target?: number | null;
+            /**
+             * Format: double
+             * @description Per member; absent if there was no data.
+             */
+            value?: number | null;
+        };
+        ScalingMember: {
+            /** @description The name of the member's VM. */
+            name: components["schemas"]["Name"];
+            phase: components["schemas"]["MemberPhase"];
+            ready?: components["schemas"]["Time"] | null;
+            /** @description The member belongs to the warm pool. */
+            reserve?: boolean;
+            /** @description When the phase began. */
+            since: components["schemas"]["Time"];
+            template: components["schemas"]["TemplateRef"];
+            /** Format: uuid */
+            uid: string;
+        };
+        /** @enum {string} */
+        ScalingMetric: "cpu" | "memory" | "requests" | "query" | "average_query";
+        ScalingOutcome: {
+            /** Format: int32 */
+            scale_ins: number;
+            /** Format: int32 */
+            scale_outs: number;
+            /**
+             * Format: double
+             * @description The percentage of the time in which the load exceeds the capacity of the serving members.
+             */
+            under_provisioned: number;
+            /**
+             * Format: double
+             * @description Includes members that are starting.
+             */
+            vm_hours: number;
+        };
+        /** @description The size of a group is the largest one that any rule asks for, between `min` and `max`. */
+        ScalingPolicy: {
+            /** @description Time between evaluations. */
+            interval?: components["schemas"]["Seconds"];
+            /** Format: int32 */
+            max: number;
+            /** Format: int32 */
+            min?: number;
+            /** @description Forecasts the load of each target, and adds members one start-up time ahead of it. */
+            predictive?: components["schemas"]["PredictiveMode"];
+            /** @description Minimum time from any change of the size to a scale-in. */
+            scale_in_cooldown?: components["schemas"]["Seconds"];
+            /** @description Minimum time from one scale-out to the next. */
+            scale_out_cooldown?: components["schemas"]["Seconds"];
+            schedules?: components["schemas"]["ScalingSchedule"][];
+            season?: components["schemas"]["Seconds"] | null;
+            /**
+             * Format: int32
+             * @description The size of a group without targets and steps, and the initial size of others. Defaults to
+             *     `min`.
+             */
+            size?: number | null;
+            /** @description The group shrinks only to the largest size that was recommended during this time. */
+            stabilization?: components["schemas"]["Seconds"];
+            steps?: components["schemas"]["ScalingStep"][];
+            targets?: components["schemas"]["ScalingTarget"][];
+            vertical?: components["schemas"]["VerticalScaling"] | null;
+            /** @description The time over which metrics are averaged. It must cover two collections of metrics. */
+            window?: components["schemas"]["Seconds"];
+        };
+        /** @description The size of a group is the largest one that any rule asks for, between `min` and `max`. */
+        ScalingPolicyPatch: {
+            interval?: components["schemas"]["Seconds"] | null;
+            /** Format: int32 */
+            max?: number;
+            min?: number | null;
+            predictive?: components["schemas"]["PredictiveMode"] | null;
+            scale_in_cooldown?: components["schemas"]["Seconds"] | null;
+            scale_out_cooldown?: components["schemas"]["Seconds"] | null;
+            schedules?: components["schemas"]["ScalingSchedule"][] | null;
+            season?: components["schemas"]["Seconds"] | null;
+            size?: (number | null) | null;
+            stabilization?: components["schemas"]["Seconds"] | null;
+            steps?: components["schemas"]["ScalingStep"][] | null;
+            targets?: components["schemas"]["ScalingTarget"][] | null;
+            vertical?: components["schemas"]["VerticalScalingPatch"] | null;
+            window?: components["schemas"]["Seconds"] | null;
+        };
+        /** @description Raises the minimum size during a recurring time of day. */
+        ScalingSchedule: {
+            /** @description The days on which the period begins; every day if empty. */
+            days?: components["schemas"]["ScalingDay"][];
+            from: components["schemas"]["TimeOfDay"];
+            /** Format: int32 */
+            min: number;
+            /** @description An IANA time zone such as `Europe/Berlin`. Defaults to UTC. */
+            time_zone?: string | null;
+            /** @description A time that is not after `from` is on the next day. */
+            until: components["schemas"]["TimeOfDay"];
+        };
+        ScalingSimulation: {
+            /**
+             * Format: double
+             * @description The percentage of the time in which the load needs more than `max` members.
+             */
+            above_max: number;
+            /** @description Kubernetes' HPA rule, with the target at which it uses as many VM-hours as the policy. */
+            hpa: components["schemas"]["ScalingOutcome"];
+            /** Format: double */
+            hpa_target: number;
+            /**
+             * Format: double
+             * @description The VM-hours of a group that always has exactly the members that it needs.
+             */
+            ideal_vm_hours: number;
+            /** @description At most 500 points; each summarizes an equal share of the time. */
+            points: components["schemas"]["ScalingSimulationPoint"][];
+            policy: components["schemas"]["ScalingOutcome"];
+        };
+        ScalingSimulationPoint: {
+            /**
+             * Format: double
+             * @description The average load, in members.
+             */
+            needed: number;
+            /**
+             * Format: double
+             * @description The average number of serving members.
+             */
+            serving: number;
+            time: components["schemas"]["Time"];
+        };
+        ScalingSimulationRequest: {
+            /**
+             * Format: double
+             * @description The load that one member should carry at most. Defaults to the target's value, or to 100 for
+             *     steps on a percentage.
+             */
+            capacity?: number | null;
+            /** @description All its targets and steps must use the same metric. */
+            policy: components["schemas"]["ScalingPolicy"];
+            start?: components["schemas"]["Time"] | null;
+            /** @description The time until a new member serves. */
+            startup?: components["schemas"]["Seconds"];
+            /** @description The time between values. The policy is evaluated once per value. */
+            step: components["schemas"]["Seconds"];
+            /**
+             * @description The load of the whole group, in the unit of the metric: for `cpu`, 250 is two and a half
+             *     busy members. `null` is a gap in the metrics. At most 150,000 values.
+             */
+            values: (number | null)[];
+        };
+        /**
+         * @description Adds or removes members while a metric, per member, is beyond a threshold. Of several matching
+         *     steps, the one with the greatest effect applies, and adding has priority.
+         */
+        ScalingStep: {
+            /** Format: double */
+            above?: number | null;
+            /** Format: double */
+            below?: number | null;
+            /**
+             * Format: int32
+             * @description Members to add, or to remove if negative.
+             */
+            change: number;
+            metric: components["schemas"]["ScalingMetric"];
+            /** @description For the metrics `query` and `average_query`. */
+            query?: string | null;
+        };
+        /** @description Target tracking: enough members to keep a metric at or below `value` per member. */
+        ScalingTarget: {
+            metric: components["schemas"]["ScalingMetric"];
+            /** @description For the metrics `query` and `average_query`. It sees only the series of the group's project. */
+            query?: string | null;
+            /** Format: double */
+            value: number;
+        };
         ScanProgress: {
             /**
              * Format: int64
@@ -5765,6 +8553,70 @@ export interface components {
             /** @constant */
             set: true;
         };
+        SecurityGroup: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["SecurityGroupSpec"];
+            status: components["schemas"]["SecurityGroupStatus"];
+        };
+        SecurityGroupDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["SecurityGroupSpec"];
+        };
+        SecurityGroupPage: {
+            items: components["schemas"]["SecurityGroup"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        SecurityGroupPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["SecurityGroupSpecPatch"];
+        };
+        SecurityGroupSpec: {
+            /**
+             * @description The allowed traffic. A port with groups accepts only what their ingress rules allow. It may
+             *     send anything unless one of its groups has an egress rule.
+             */
+            rules?: components["schemas"]["SecurityRule"][];
+        };
+        SecurityGroupSpecPatch: {
+            rules?: components["schemas"]["SecurityRule"][] | null;
+        };
+        SecurityGroupStatus: {
+            /**
+             * Format: int32
+             * @description The number of ports in the group. Derived when read.
+             */
+            ports?: number;
+        };
+        /** @description Allows new connections; their replies are always allowed. */
+        SecurityRule: {
+            /** @description The addresses of the other side. Without `cidr` and `group`, the rule allows any address. */
+            cidr?: string | null;
+            direction?: components["schemas"]["TrafficDirection"];
+            group?: components["schemas"]["Name"] | null;
+            /**
+             * Format: int32
+             * @description The last port of a range.
+             */
+            last_port?: number | null;
+            /**
+             * Format: int32
+             * @description The destination port, or the first of a range. Absent means all ports.
+             */
+            port?: number | null;
+            protocol: components["schemas"]["IpProtocol"];
+        };
         /** @description The caller's session. */
         Session: {
             account?: components["schemas"]["Account"] | null;
@@ -5831,6 +8683,67 @@ export interface components {
         /** @description The providers listed on the sign-in page. */
         SignInProviders: {
             providers: string[];
+        };
+        Silence: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["SilenceSpec"];
+            status: components["schemas"]["SilenceStatus"];
+        };
+        SilenceDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["SilenceSpec"];
+        };
+        SilencePage: {
+            items: components["schemas"]["Silence"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        SilencePatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["SilenceSpecPatch"];
+        };
+        SilenceSpec: {
+            comment?: string;
+            /** @description The silence is deleted at this time. */
+            ends: components["schemas"]["Time"];
+            /** @description The labels that an alert must have; at least one. `*` in a value matches any text. */
+            matchers: {
+                [key: string]: string;
+            };
+            /**
+             * @description Immutable. Defaults to `cluster` in the default project if the caller has the permission
+             *     system-wide, and to `project` otherwise.
+             */
+            scope?: components["schemas"]["AlertScope"];
+            starts?: components["schemas"]["Time"] | null;
+        };
+        SilenceSpecPatch: {
+            comment?: string | null;
+            ends?: components["schemas"]["Time"];
+            /** @description The labels that an alert must have; at least one. `*` in a value matches any text. */
+            matchers?: {
+                [key: string]: string;
+            };
+            scope?: components["schemas"]["AlertScope"] | null;
+            starts?: components["schemas"]["Time"] | null;
+        };
+        SilenceStatus: {
+            /**
+             * Format: int64
+             * @description Number of unresolved alerts that it silences. Derived when read.
+             */
+            alerts?: number;
         };
         Snapshot: {
             meta: components["schemas"]["Meta"];
@@ -5950,6 +8863,47 @@ export interface components {
             time: components["schemas"]["Time"];
             version: string;
         };
+        /**
+         * @description Whether a target may receive new traffic.
+         * @enum {string}
+         */
+        TargetMode: "active" | "migrating" | "switching" | "starting" | "draining";
+        /** @description The proxy's view of a target. */
+        TargetReport: {
+            address?: string | null;
+            /** @description It is not active, and its VM need not wait any longer. */
+            drained?: boolean;
+            /** @description `pending`, `healthy` or `unhealthy`. */
+            health: components["schemas"]["TargetState"];
+            /** @description The `id` in `selection`. */
+            id: string;
+            /** @description Why it is not healthy. */
+            reason?: string | null;
+        };
+        /** @description The VMs that the backends select. */
+        TargetSet: {
+            targets: components["schemas"]["BalancerTarget"][];
+            /**
+             * Format: int64
+             * @description Incremented with every change.
+             */
+            version: number;
+        };
+        /**
+         * @description The state of a target, from best to worst.
+         * @enum {string}
+         */
+        TargetState: "healthy" | "migrating" | "pending" | "drained" | "draining" | "unhealthy";
+        TargetStatus: {
+            /** @description The address that the proxy connects to. */
+            address?: string | null;
+            backend: components["schemas"]["Name"];
+            reason?: string | null;
+            state: components["schemas"]["TargetState"];
+            vm: string;
+            /** Format: int32 */
+            weight: number;
+        };
         Task: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["TaskSpec"];
@@ -5996,6 +8950,115 @@ export interface components {
             outcome?: components["schemas"]["Outcome"] | null;
             /** @description Derived from the other fields. */
             state?: components["schemas"]["TaskState"];
+            /**
+             * @description The W3C trace context of the request that started the task. Writer: the API or the planner
+             *     that creates the task.
+             */
+            traceparent?: string | null;
+        };
+        Template: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["TemplateSpec"];
+            status: components["schemas"]["TemplateStatus"];
+        };
+        TemplateDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["TemplateSpec"];
+        };
+        TemplatePage: {
+            items: components["schemas"]["Template"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        TemplatePatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["TemplateSpecPatch"];
+        };
+        /** @description A reference to one version of a template. */
+        TemplateRef: {
+            name: components["schemas"]["Name"];
+            /** Format: int64 */
+            version: number;
+        };
+        TemplateRollout: {
+            /**
+             * Format: int32
+             * @description How many members are replaced at once. The group may exceed `max` by this number.
+             */
+            batch?: number;
+            /**
+             * Format: int32
+             * @description A version that has never served the whole group is given up after this many failed members.
+             */
+            max_failures?: number;
+            /** @description How long a new member must be healthy before an old one is removed. */
+            pause?: components["schemas"]["Seconds"];
+        };
+        TemplateRolloutPatch: {
+            batch?: number | null;
+            max_failures?: number | null;
+            pause?: components["schemas"]["Seconds"] | null;
+        };
+        TemplateSource: {
+            copied?: components["schemas"]["Time"] | null;
+            /** @description Do not copy the VM's disks. Members start from the VM's image, with empty data disks. */
+            no_disks?: boolean;
+            vm: components["schemas"]["Name"];
+        };
+        TemplateSourcePatch: {
+            copied?: components["schemas"]["Time"] | null;
+            no_disks?: boolean | null;
+            vm?: components["schemas"]["Name"];
+        };
+        /** @description Every change of the spec creates a new version. Earlier versions do not change. */
+        TemplateSpec: {
+            from?: components["schemas"]["TemplateSource"] | null;
+            /** @description The labels of each member. */
+            labels?: {
+                [key: string]: string;
+            };
+            /** @description The definition of each member. It has no existing volumes and no forwarded ports. */
+            vm?: components["schemas"]["VmSpec"];
+        };
+        /** @description Every change of the spec creates a new version. Earlier versions do not change. */
+        TemplateSpecPatch: {
+            from?: components["schemas"]["TemplateSourcePatch"] | null;
+            labels?: {
+                [key: string]: string;
+            } | null;
+            vm?: components["schemas"]["VmSpecPatch"] | null;
+        };
+        TemplateStatus: {
+            /** @description Derived: why members cannot be created from the latest version yet. */
+            reason?: string | null;
+            /**
+             * Format: int64
+             * @description Derived: the number of the latest version.
+             */
+            version?: number;
+            /** @description The versions that are kept, oldest first. One section each; writer: admission. */
+            versions?: components["schemas"]["TemplateVersion"][];
+        };
+        /** @description A summary of one version of a template. */
+        TemplateVersion: {
+            /** Format: int32 */
+            cpus: number;
+            created: components["schemas"]["Time"];
+            image?: components["schemas"]["ImageName"] | null;
+            memory: components["schemas"]["Bytes"];
+            /** Format: int64 */
+            version: number;
         };
         /** @description A single-use ticket, valid for 30 seconds. */
         Ticket: {
@@ -6068,6 +9131,40 @@ export interface components {
             user?: components["schemas"]["UserRefPatch"] | null;
         };
         TokenStatus: Record<string, never>;
+        /** @description The spans of one trace that the nodes still have in memory. */
+        Trace: {
+            /** @description The W3C trace id: 32 hex digits. */
+            id: string;
+            /** @description The nodes that did not respond, and whose spans are therefore missing. */
+            missing_nodes: string[];
+            /** @description Each span precedes its children, which are in order of their start. */
+            spans: components["schemas"]["TraceSpan"][];
+        };
+        TraceSpan: {
+            attributes?: {
+                [key: string]: string;
+            };
+            /**
+             * Format: int32
+             * @description The number of its ancestors in the trace.
+             */
+            depth?: number;
+            /** Format: int64 */
+            duration_micros: number;
+            error?: string | null;
+            /** @description 16 hex digits. */
+            id: string;
+            name: string;
+            node: string;
+            parent?: string | null;
+            /**
+             * Format: int64
+             * @description Microseconds since the Unix epoch, by the node's clock.
+             */
+            start_micros: number;
+        };
+        /** @enum {string} */
+        TrafficDirection: "ingress" | "egress";
         /** @description Whether one tuning option applies to a running guest. */
         TuningState: {
             /** @description Why the option is not in effect; absent if it is. */
@@ -6201,10 +9298,41 @@ export interface components {
             first?: number | null;
             head?: components["schemas"]["Head"] | null;
         };
+        /**
+         * @description The bounds of vertical scaling. The template's size is the lower bound. If a target tracks the
+         *     same metric, members grow only when the group is at `max`, and shrink only when it is at `min`.
+         */
+        VerticalScaling: {
+            /**
+             * Format: int32
+             * @description If absent, the number of CPUs does not change.
+             */
+            max_cpus?: number | null;
+            max_memory?: components["schemas"]["Bytes"] | null;
+            /**
+             * Format: double
+             * @description The utilization to maintain, in percent.
+             */
+            utilization?: number;
+        };
+        /**
+         * @description The bounds of vertical scaling. The template's size is the lower bound. If a target tracks the
+         *     same metric, members grow only when the group is at `max`, and shrink only when it is at `min`.
+         */
+        VerticalScalingPatch: {
+            max_cpus?: (number | null) | null;
+            max_memory?: components["schemas"]["Bytes"] | null;
+            utilization?: number | null;
+        };
         Vm: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["VmSpec"];
             status: components["schemas"]["VmStatus"];
+        };
+        /** @description The VM whose disks an image is copied from. */
+        VmCopy: {
+            snapshot?: components["schemas"]["Name"] | null;
+            vm: components["schemas"]["Name"];
         };
         VmDraft: {
             meta: components["schemas"]["DraftMeta"];
@@ -6244,6 +9372,8 @@ export interface components {
              * @description Virtual CPUs.
              */
             cpus?: number;
+            /** @description Host devices to pass through, by device class. */
+            devices?: components["schemas"]["DeviceRequest"][];
             /** @description In boot order. */
             disks?: components["schemas"]["Disk"][];
             firmware?: components["schemas"]["Firmware"];
@@ -6291,6 +9421,7 @@ export interface components {
             cloud_init?: components["schemas"]["CloudInitPatch"] | null;
             cpu_model?: components["schemas"]["CpuModel"] | null;
             cpus?: number | null;
+            devices?: components["schemas"]["DeviceRequest"][] | null;
             disks?: components["schemas"]["Disk"][] | null;
             firmware?: components["schemas"]["Firmware"] | null;
             groups?: components["schemas"]["Name"][] | null;
@@ -6317,6 +9448,8 @@ export interface components {
         /** @enum {string} */
         VmState: "pending" | "creating" | "starting" | "running" | "paused" | "stopping" | "stopped" | "failed" | "deleting";
         VmStatus: {
+            /** @description The addresses of its ports. Derived when read. */
+            addresses?: string[];
             arrival?: components["schemas"]["MigrationSide"] | null;
             away?: components["schemas"]["Away"] | null;
             departure?: components["schemas"]["MigrationSide"] | null;
@@ -6386,6 +9519,7 @@ export interface components {
             backup: components["schemas"]["Name"];
             /** Format: uuid */
             backup_uid: string;
+            bandwidth?: components["schemas"]["Bytes"] | null;
             /** @description The disk's name in the backup. */
             disk: components["schemas"]["Name"];
             /** @description The first volume of the restore. Its actor does the work that concerns the whole VM. */
@@ -6701,6 +9835,246 @@ export interface operations {
             503: components["responses"]["Unavailable"];
         };
     };
+    list_address_pools: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AddressPoolPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_address_pool: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AddressPoolDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AddressPool"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AddressPool"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_address_pool: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AddressPool"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_address_pool: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_address_pool: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AddressPoolPatch"];
+                "application/merge-patch+json": components["schemas"]["AddressPoolPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AddressPool"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     get_catalogue: {
         parameters: {
             query?: never;
@@ -6892,6 +10266,246 @@ export interface operations {
             409: components["responses"]["Conflict"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
+        };
+    };
+    list_device_classes: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeviceClassPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_device_class: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["DeviceClassDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeviceClass"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeviceClass"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_device_class: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeviceClass"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_device_class: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_device_class: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["DeviceClassPatch"];
+                "application/merge-patch+json": components["schemas"]["DeviceClassPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeviceClass"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
         };
     };
     list_events: {
@@ -9521,6 +13135,614 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    list_alert_routes: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRoutePage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_alert_route: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AlertRouteDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRoute"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRoute"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_alert_route: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRoute"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_alert_route: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_alert_route: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AlertRoutePatch"];
+                "application/merge-patch+json": components["schemas"]["AlertRoutePatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRoute"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    test_alert_route: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRoute"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_alert_rules: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRulePage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_alert_rule: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AlertRuleDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRule"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRule"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_alert_rule: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRule"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_alert_rule: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_alert_rule: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AlertRulePatch"];
+                "application/merge-patch+json": components["schemas"]["AlertRulePatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertRule"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_alerts: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    get_alert: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Alert"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
     list_backup_jobs: {
         parameters: {
             query?: {
@@ -9948,6 +14170,286 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    list_backup_policies: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupPolicyPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_backup_policy: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BackupPolicyDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupPolicy"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupPolicy"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_backup_policy: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupPolicy"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_backup_policy: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_backup_policy: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BackupPolicyPatch"];
+                "application/merge-patch+json": components["schemas"]["BackupPolicyPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupPolicy"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    run_backup_policy: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     list_backups: {
         parameters: {
             query?: {
@@ -10195,6 +14697,45 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    attach_backup: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["BackupAttachRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     restore_backup: {
         parameters: {
             query?: never;
@@ -10208,6 +14749,775 @@ export interface operations {
         requestBody?: {
             content: {
                 "application/json": components["schemas"]["BackupRestoreRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_boot_tests: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BootTestPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_boot_test: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BootTestDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BootTest"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BootTest"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_boot_test: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BootTest"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_boot_test: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_dashboards: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DashboardPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_dashboard: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["DashboardDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Dashboard"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Dashboard"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_dashboard: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Dashboard"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_dashboard: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_dashboard: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["DashboardPatch"];
+                "application/merge-patch+json": components["schemas"]["DashboardPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Dashboard"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_dr_plans: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DrPlanPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_dr_plan: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["DrPlanDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DrPlan"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DrPlan"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_dr_plan: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DrPlan"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_dr_plan: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_dr_plan: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["DrPlanPatch"];
+                "application/merge-patch+json": components["schemas"]["DrPlanPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DrPlan"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    failover_dr_plan: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["DrRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    test_dr_plan: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["DrRequest"];
             };
         };
         responses: {
@@ -10307,6 +15617,253 @@ export interface operations {
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
+        };
+    };
+    list_floating_ips: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FloatingIpPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_floating_ip: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["FloatingIpDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FloatingIp"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FloatingIp"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_floating_ip: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FloatingIp"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_floating_ip: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_floating_ip: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["FloatingIpPatch"];
+                "application/merge-patch+json": components["schemas"]["FloatingIpPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FloatingIp"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
         };
     };
     list_groups: {
@@ -11166,6 +16723,253 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    list_load_balancers: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LoadBalancerPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_load_balancer: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["LoadBalancerDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LoadBalancer"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LoadBalancer"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_load_balancer: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LoadBalancer"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_load_balancer: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_load_balancer: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["LoadBalancerPatch"];
+                "application/merge-patch+json": components["schemas"]["LoadBalancerPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LoadBalancer"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     list_networks: {
         parameters: {
             query?: {
@@ -11448,6 +17252,897 @@ export interface operations {
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_ports: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["PortPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    get_port: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Port"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    list_scaling_groups: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ScalingGroupPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_scaling_group: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ScalingGroupDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ScalingGroup"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ScalingGroup"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_scaling_group: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ScalingGroup"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_scaling_group: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_scaling_group: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ScalingGroupPatch"];
+                "application/merge-patch+json": components["schemas"]["ScalingGroupPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ScalingGroup"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    retry_scaling_group: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ScalingGroup"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    simulate_scaling: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ScalingSimulationRequest"];
+            };
+        };
+        responses: {
+            /** @description The result of the replay. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ScalingSimulation"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    list_security_groups: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SecurityGroupPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_security_group: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SecurityGroupDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SecurityGroup"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SecurityGroup"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_security_group: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SecurityGroup"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_security_group: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_security_group: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SecurityGroupPatch"];
+                "application/merge-patch+json": components["schemas"]["SecurityGroupPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SecurityGroup"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_silences: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SilencePage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_silence: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SilenceDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Silence"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Silence"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_silence: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Silence"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_silence: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_silence: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SilencePatch"];
+                "application/merge-patch+json": components["schemas"]["SilencePatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Silence"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
         };
@@ -11906,6 +18601,283 @@ export interface operations {
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_task_trace: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The trace. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Trace"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    list_templates: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TemplatePage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_template: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["TemplateDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Template"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Template"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_template: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Template"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_template: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_template: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["TemplatePatch"];
+                "application/merge-patch+json": components["schemas"]["TemplatePatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Template"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
         };
@@ -15073,6 +22045,37 @@ export interface operations {
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
+        };
+    };
+    get_trace: {
+        parameters: {
+            query?: {
+                /** @description Only the spans of the responding node. */
+                local?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The trace. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Trace"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
         };
     };
     get_usage: {

@@ -19,7 +19,7 @@ interface Props {
 export function RuleForm({ project, rule, expr = '', onClose }: Props) {
   const [form, setForm] = useState({
     name: rule?.meta.name ?? '', expr: rule?.spec.expr ?? expr, for: rule ? `${rule.spec.for ?? 0}s` : '5m', severity: rule?.spec.severity ?? 'warning',
-    summary: rule?.spec.summary ?? '', labels: formatLabels(rule?.spec.labels), disabled: rule?.spec.disabled ?? false,
+    keep_firing_for: `${rule?.spec.keep_firing_for ?? 0}s`, summary: rule?.spec.summary ?? '', labels: formatLabels(rule?.spec.labels), disabled: rule?.spec.disabled ?? false,
   })
   const field = (key: Exclude<keyof typeof form, 'disabled'>) => ({
     value: form[key], onChange: (event: { target: { value: string } }) => setForm({ ...form, [key]: event.target.value }),
@@ -42,8 +42,9 @@ export function RuleForm({ project, rule, expr = '', onClose }: Props) {
           ) : (
             <p className="text-dim">{form.summary}</p>
           )}
-          <div className="grid grid-cols-2 gap-4">
+          <div className="grid grid-cols-3 gap-4">
             <TextField label="Fires after" error={errorAt(problem, 'spec.for')} {...field('for')} />
+            <TextField label="Ends after" error={errorAt(problem, 'spec.keep_firing_for')} {...field('keep_firing_for')} />
             <SelectField label="Severity" options={SEVERITIES} {...field('severity')} />
           </div>
           <TextField label="Labels to add" placeholder="team=storage" error={errorAt(problem, 'spec.labels')} {...field('labels')} />
