@@ -230,7 +230,8 @@ impl Namespace {
         self.delete_object(BACKUPS, id).await
     }
 
-    pub(crate) async fn backup_ids(&self) -> Result<Vec<String>> {
+    /// The ids of all backups, including damaged ones. Reads none of them.
+    pub async fn backup_ids(&self) -> Result<Vec<String>> {
         self.check_present().await?;
         let names = self.list_objects(BACKUPS).await?.into_iter().map(|object| object.name);
         Ok(names.filter(|name| validate_id(name).is_ok()).collect())

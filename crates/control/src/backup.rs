@@ -7,11 +7,13 @@
 //!
 //! A node can decrypt a backup's key only while `#location` names it; see [`secrets`].
 
+pub(crate) mod alerts;
 pub(crate) mod boot_test;
 mod controller;
 pub mod dr_plan;
 pub mod job;
 pub mod key;
+mod listing;
 pub mod policy;
 pub(crate) mod repository;
 pub mod restore;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use novacron_backup::{Manifest, Namespace, PruneOptions};
 use novacron_model::backup::BackupSpec;
-use novacron_model::backup::job::{BackupJobResult, BackupOperation, FOUND, FoundBackup};
+use novacron_model::backup::job::{BackupJobResult, BackupOperation, FOUND, FoundBackup, LISTED};
 use novacron_model::task::step;
 use novacron_model::{Backup, BackupJob, Error, Name, Object, Result, key};
 use novacron_store::{Key, Snapshot, object};
@@ -18,6 +18,8 @@ use crate::node::{Node, project_of};
 use crate::report;
 
 const DAMAGED_FILES_MAX: usize = 100;
+/// The most ids that fit in one transaction.
+const LISTED_MAX: usize = 50_000;
 /// A scan hands over its backups in lists of about this size.
 const FOUND_BYTES: usize = 64 << 10;
 
@@ -26,6 +28,8 @@ struct JobRun<'a> {
     key: &'a Key,
     job: &'a Object<BackupJob>,
     result: BackupJobResult,
+    /// The ids of all backups, after a complete scan or scrub.
+    listed: Option<Vec<Uuid>>,
 }
 
 pub(super) async fn run(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
@@ -33,13 +37,16 @@ pub(super) async fn run(node: &Node, state: &Snapshot, key: &Key) -> Result<()> 
     let Some(job) = job.filter(|job| job.status.result.is_none()) else { return Ok(()) };
     let uid = job.meta.uid;
     node.progress.step(uid, step::OPEN_REPOSITORY);
-    let mut run = JobRun { node, key, job: &job, result: BackupJobResult::default() };
+    let mut run = JobRun { node, key, job: &job, result: BackupJobResult::default(), listed: None };
     let is_wanted = |state: &Snapshot| current::<BackupJob>(node, state, key, uid).is_some();
     if let Some(outcome) = run_while(node, is_wanted, Box::pin(run.perform())).await {
         let error = outcome.err().or(run.result.error.take());
         let result = BackupJobResult { finished: node.now(), error, ..run.result };
         let state = node.store.snapshot();
         let mut txn = report::section(&state, key, "result", &result)?;
+        if let Some(listed) = &run.listed {
+            object::put_section(&mut txn, &state, key.as_str(), LISTED, listed, Vec::new())?;
+        }
         report::add_log(&mut txn, node, &state, key, uid)?;
         commit(node, &state, key, txn).await?;
     }
@@ -55,7 +62,7 @@ impl JobRun<'_> {
         }
         let namespaces = self.open_namespaces().await?;
         match self.job.spec.operation {
-            BackupOperation::Scan | BackupOperation::Sync => return self.scan(&namespaces).await,
+            BackupOperation::Scan | BackupOperation::Sync => self.scan(&namespaces).await?,
             BackupOperation::Verify => {
                 for (_, namespace) in &namespaces {
                     self.verify(namespace).await?;
@@ -65,7 +72,16 @@ impl JobRun<'_> {
                 for (_, namespace) in &namespaces {
                     self.prune(namespace).await?;
                 }
+                return Ok(());
             }
+        }
+        if self.job.spec.backup.is_none() {
+            let mut ids = Vec::new();
+            for (_, namespace) in &namespaces {
+                let names = namespace.backup_ids().await.map_err(engine_error)?;
+                ids.extend(names.iter().filter_map(|id| Uuid::parse_str(id).ok()));
+            }
+            self.listed = Some(ids).filter(|ids| ids.len() <= LISTED_MAX);
         }
         Ok(())
     }

@@ -137,6 +137,9 @@ pub(crate) fn plan(state: &Snapshot, job_key: &str, now: Time) -> Result<Plan> {
     match (&job.status.result, location) {
         (None, _) => repository::keep_assigned(state, job_key, &job.spec.repository, location, now),
         (Some(result), Some(_)) => {
+            if let Some(txn) = super::listing::apply(state, job_key, &project, &job, result)? {
+                return Ok(Plan::commit(txn));
+            }
             let txn = record_verification(state, job_key, &project, &job, result)?;
             Ok(Plan::commit(txn.unwrap_or_else(|| unassign(state, job_key))))
         }

@@ -1,7 +1,7 @@
 //! Hooks of repositories, backups, backup keys and backup jobs.
 
 use novacron_model::backup::DEFINITION;
-use novacron_model::backup::job::FOUND;
+use novacron_model::backup::job::{FOUND, LISTED};
 use novacron_model::{Backup, BackupJob, BackupKey, Name, Repository, Vm, key};
 use novacron_store::version::BACKUPS;
 use novacron_store::{Snapshot, object};
@@ -81,7 +81,11 @@ impl Controlled for BackupJob {
         }),
         worker: Some(WorkerRules {
             references: Some(job_references),
-            writes: &[("result", Write::Assigned), (FOUND, Write::Assigned)],
+            writes: &[
+                ("result", Write::Assigned),
+                (FOUND, Write::Assigned),
+                (LISTED, Write::Assigned),
+            ],
             ..ASSIGNED
         }),
     };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use novacron_control::monitoring::built_in::{self, Check};
 use novacron_control::{Resource, plan_object};
 use novacron_model::backup::job::BackupOperation;
 use novacron_model::backup::{DEFINITION, VmDefinition};
@@ -91,6 +92,16 @@ impl Site {
     pub fn events(&self, kind: &str) -> Vec<String> {
         let (all, marker) = (self.world.events(), format!(" {kind}: "));
         all.lines().filter_map(|line| Some(line.split_once(&marker)?.1.to_owned())).collect()
+    }
+
+    /// The alert rules of backups and DR plans that have a finding.
+    pub fn alerts(&self) -> Vec<&'static str> {
+        let (state, now) = (self.world.snapshot(), self.world.now);
+        let rules = built_in::ALL.iter().filter(|rule| {
+            (rule.name.starts_with("backup-") || rule.name.starts_with("dr-"))
+                && matches!(rule.check, Check::State(check) if !check(&state, now).is_empty())
+        });
+        rules.map(|rule| rule.name).collect()
     }
 
     fn work_on_backup(&mut self) -> bool {

@@ -118,6 +118,7 @@ fn the_last_backup_that_booted_and_the_last_intact_one_do_not_expire() {
         (state(&site), site.events("boot-test.failed").len()),
         (BackupPolicyState::Failed, 2)
     );
+    assert_eq!(site.alerts(), ["backup-failed", "backup-damaged"]);
 
     site.world.set::<BackupPolicy>("nightly", &json!({"keep": {"last": 2}})).unwrap();
     run_days(&mut site, 20..=20);
@@ -150,10 +151,12 @@ fn a_failing_vm_is_retried_reported_and_overdue_while_the_others_are_backed_up()
     series::collect(&site.world.snapshot(), site.world.now, &mut scrape);
     assert_eq!(scrape.value("novacron_backup_age_seconds", &[("vm", "db")]), Some(31.0 * 3600.0));
     assert_eq!(scrape.value("novacron_backup_policy_overdue_vms", &[]), Some(1.0));
+    assert_eq!(site.alerts(), ["backup-failed", "backup-overdue"]);
 
     site.failing.clear();
     run_days(&mut site, 18..=18);
     assert_eq!(site.world.list::<Backup>().len(), 2, "the failed attempts are removed");
+    assert!(site.alerts().is_empty());
     assert_eq!(state(&site), BackupPolicyState::Scheduled);
 }
 
@@ -191,6 +194,16 @@ fn parallel_backups_share_the_bandwidth() {
     assert_eq!(limits, [5 << 20, 5 << 20]);
     let found = site.world.get::<BackupPolicy>("nightly");
     assert!(site.world.submit(|request| policy::run_now(request, &found)).is_err());
+}
+
+#[test]
+fn a_policy_waits_for_another_backup_of_the_same_vm() {
+    let mut site = site(&["db"], &json!({}));
+    site.world.create::<Backup>("other", json!({"vm": "db", "repository": "vault"})).unwrap();
+    let found = site.world.get::<BackupPolicy>("nightly");
+    let task = site.world.submit(|request| policy::run_now(request, &found)).unwrap();
+    run_until(&mut site, "2027-01-15T08:01:00Z");
+    assert_eq!((site.world.outcome(task).as_str(), backups(&site).len()), ("succeeded", 2));
 }
 
 #[test]

@@ -63,6 +63,7 @@ fn the_rpo_is_that_of_the_vm_with_the_oldest_backup() {
     let warning =
         "DR plan \"shop\" is at risk: the newest backup of VM \"web\" misses the RPO target";
     assert_eq!(site.events("dr-plan.at-risk"), [warning]);
+    assert_eq!(site.alerts(), ["dr-plan-at-risk"]);
     site.world.set::<DrPlan>("shop", &json!({"vms": [{"name": "db"}, {"name": "typo"}]})).unwrap();
     site.settle();
     assert_eq!(status(&site).readiness.unwrap().recovery_point, None);

@@ -22,6 +22,9 @@ use crate::units::{Bytes, Seconds, Time};
 /// The section in which a scan hands a list of [`FoundBackup`] to the controller, which imports
 /// them and deletes the section. The API never returns it.
 pub const FOUND: &str = "found";
+/// The section in which a scan or scrub hands the ids of all backups that it saw to the controller,
+/// which compares them with the project's and deletes the section. The API never returns it.
+pub const LISTED: &str = "listed";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackupJob;
@@ -121,7 +124,7 @@ pub struct BackupJobStatus {
     /// For `scan`. Writer: the backup job controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scan: Option<ScanProgress>,
-    /// Writer: the agent of `location.node`, once.
+    /// Writer: the agent of `location.node`, once. The controller then adds missing backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<BackupJobResult>,
 }

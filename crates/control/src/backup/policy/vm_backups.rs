@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use novacron_model::backup::BackupSpec;
 use novacron_model::backup::policy::{LABEL, PolicyRun, PolicyRunVm, PolicyVmState};
 use novacron_model::{Backup, Code, Error, Level, Result, Seconds, Vm};
+use novacron_store::Txn;
 
 use super::run::add_error;
 use super::{PolicyPass, bandwidth_share};
+use crate::backup::require_no_running_backup;
 
 /// The delays before the second and third attempt of a scheduled run.
 const RETRY_DELAYS: [Seconds; 2] = [Seconds(60), Seconds(600)];
+const BUSY_DELAY: Seconds = Seconds(2);
 
 impl PolicyPass<'_> {
     /// Returns whether every VM has succeeded or failed for good.
@@ -26,9 +29,13 @@ impl PolicyPass<'_> {
         });
         let running = run.vms.iter().filter(|vm| vm.state == PolicyVmState::Running).count();
         let parallel = self.policy.spec.parallel;
-        let next = run.vms.iter().position(|vm| {
+        let is_due = |vm: &PolicyRunVm| {
             vm.state == PolicyVmState::Pending && vm.retry_at.is_none_or(|retry| retry <= now)
-        });
+        };
+        let next = run.vms.iter().position(|vm| is_due(vm) && !self.is_busy(vm));
+        if next.is_none() && run.vms.iter().any(is_due) {
+            self.wake_at(now.plus(BUSY_DELAY));
+        }
         if let Some(position) = next.filter(|_| running < parallel as usize) {
             let concurrent = parallel.min(u32::try_from(run.vms.len()).unwrap_or(parallel));
             if let Err(error) = self.start_backup(&mut run.vms[position], concurrent) {
@@ -41,6 +48,14 @@ impl PolicyPass<'_> {
         let is_finished =
             |vm: &PolicyRunVm| matches!(vm.state, PolicyVmState::Succeeded | PolicyVmState::Failed);
         Ok(run.vms.iter().all(is_finished))
+    }
+
+    /// Whether the VM must wait for a migration or for another backup, such as another policy's.
+    fn is_busy(&self, entry: &PolicyRunVm) -> bool {
+        let Some(vm) = self.controller.get::<Vm>(&entry.name) else { return false };
+        let is_free =
+            require_no_running_backup(self.controller.state, &mut Txn::new(), &vm).is_ok();
+        (!is_free || vm.status.migration.is_some()) && self.controller.check_node(&vm).is_ok()
     }
 
     /// The result of a running backup. One whose node is down must not hold up the policy.

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::boot_tests::{bootable_disk, create_vm, names};
 use super::fixture::{assert_same, create_repository, volume_content};
 use crate::cluster::membership::{server, token};
-use crate::support::daemon::Daemon;
+use crate::support::daemon::{Daemon, list_dir};
 
 fn connect(daemon: &Daemon, repository: &str, directory: &Path) {
     let path = directory.join(repository);
@@ -82,4 +82,28 @@ fn a_second_cluster_tests_and_fails_over_from_the_replica_and_a_third_takes_the_
     let plan = third.json(&["dr", "failover", "shop"]);
     assert_eq!(plan["status"]["last_failover"]["vms"][0]["backup"], "final");
     assert_eq!(third.vm("db")["status"]["state"], "running");
+}
+
+#[test]
+fn a_backup_that_vanishes_is_forgotten_by_other_clusters_and_damaged_on_its_own() {
+    let (own, other, outside) = (Daemon::start(), Daemon::start(), tempfile::tempdir().unwrap());
+    let (directory, key_file) = (outside.path(), outside.path().join("key"));
+    connect(&own, "offsite", directory);
+    connect(&other, "offsite", directory);
+    create_vm(&own, directory, "db", &bootable_disk("db"), &[]);
+    let backup = |name: &str| own.json(&["backup", "create", "db", "--name", name]);
+    let (_, _, lost) = (backup("expired"), backup("kept"), backup("lost"));
+    fs::write(&key_file, own.run(&["backup", "key", "export"])).unwrap();
+    other.run(&["backup", "key", "import", key_file.to_str().unwrap()]);
+    other.run(&["backup", "scan"]);
+    assert_eq!(names(&other, &["backup", "list"]), ["expired", "kept", "lost"]);
+
+    own.run(&["backup", "delete", "expired", "--yes"]);
+    let namespaces = directory.join("offsite/namespaces");
+    let manifests = namespaces.join(&list_dir(&namespaces)[0]).join("backups");
+    fs::remove_file(manifests.join(lost["status"]["data"]["id"].as_str().unwrap())).unwrap();
+    other.run(&["backup", "scan"]);
+    assert_eq!(names(&other, &["backup", "list"]), ["kept"]);
+    let message = own.fails_with(4, &["backup", "verify"]);
+    assert!(message.contains("\"lost\"") && !message.contains("\"kept\""), "{message}");
 }
