@@ -33,6 +33,8 @@ pub const LOAD_BALANCERS: u32 = 4;
 pub const HOTPLUG: u32 = 4;
 /// Added templates, images that are copied from a VM, and scaling groups.
 pub const SCALING_GROUPS: u32 = 4;
+/// Added NICs that set their MAC address.
+pub const MAC_ADDRESSES: u32 = 4;
 /// Added device classes, and VMs with host devices.
 pub const HOST_DEVICES: u32 = 4;
 /// Added the replicated copy of UEFI variables and TPM state.

@@ -35,6 +35,7 @@ mod guest_agent;
 mod ha;
 mod hardware;
 mod image_defaults;
+mod mac;
 mod max_size;
 mod migrate;
 pub(crate) mod ports;

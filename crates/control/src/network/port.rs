@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use novacron_model::compute::vm::Nic;
+use novacron_model::compute::vm::{MacAddress, Nic};
 use novacron_model::network::port::{BINDING, PortBinding, PortSpec, PortStatus};
 use novacron_model::network::{ATTACHED_INDEX, Cidr, PORT_VM_INDEX, addressing};
 use novacron_model::request::Draft;
@@ -162,6 +162,7 @@ impl Writer<'_> {
     fn spec(&self, attachment: &Attachment<'_>, ipv4: Option<Ipv4Addr>) -> Result<PortSpec> {
         let Attachment { index, nic, network, .. } = attachment;
         let mac = addressing::mac(self.vm.meta.uid, usize::try_from(*index).unwrap_or_default());
+        let mac = nic.mac.map_or(mac, MacAddress::octets);
         let network_key = key::object::<Network>(Some(self.project.uid), network.name());
         let host_address = match (super::number(self.state, &network_key)?, network.spec.subnet) {
             (Some(number), Some(subnet)) => {

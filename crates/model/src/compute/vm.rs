@@ -39,6 +39,7 @@ pub mod firmware_state;
 pub mod hardware;
 pub mod layout;
 pub mod live;
+pub mod mac;
 pub mod migration;
 pub mod numa;
 pub mod platform;
@@ -51,6 +52,7 @@ pub use device::{Disk, Nic, PortForward, Protocol};
 pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
 pub use layout::Layout;
 pub use live::{LiveChange, StartedChange};
+pub use mac::MacAddress;
 pub use migration::{
     LeftoverFile, MigratingDisk, Migration, MigrationCleanup, MigrationMethod, MigrationMode,
     MigrationSide, MigrationStats, MigrationStep, SideState,

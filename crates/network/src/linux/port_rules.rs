@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use novacron_model::Name;
+use novacron_model::compute::vm::MacAddress;
 use novacron_model::network::port::PortSpec;
 use novacron_model::network::security_group::{IpProtocol, SecurityRule, TrafficDirection};
 use novacron_model::network::{Cidr, addressing};
@@ -62,7 +63,8 @@ pub(super) fn tap_name(port: &PortSpec) -> String {
 }
 
 fn mac_of(port: &PortSpec) -> [u8; 6] {
-    addressing::mac(port.vm_uid, usize::try_from(port.nic).unwrap_or_default())
+    let derived = addressing::mac(port.vm_uid, usize::try_from(port.nic).unwrap_or_default());
+    port.mac.parse().map_or(derived, MacAddress::octets)
 }
 
 /// The base chains. A tap without a port can neither send nor receive.

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use novacron_driver::{Boot, CdromDrive, Drive, Forward, NicPort, PRIVILEGED_PORTS};
 use novacron_driver::{HotplugSlots, Machine};
 use novacron_model::compute::host_device;
-use novacron_model::compute::vm::{Cdrom, Cpu, Disk, Hardware, Nic, PortForward, Runtime, VmSpec};
+use novacron_model::compute::vm::{
+    Cdrom, Cpu, Disk, Hardware, MacAddress, Nic, PortForward, Runtime, VmSpec,
+};
 use novacron_model::network::addressing::mac;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::image::ImageKind;
@@ -304,7 +306,7 @@ pub(super) fn nics(
         let network = object::expect::<Network>(state, Some(project_of(key)?), name)?;
         let namespace = network.spec.has_ports().then_some(network.meta.uid);
         Ok(NicPort {
-            mac: mac(vm.meta.uid, index),
+            mac: nic.mac.map_or_else(|| mac(vm.meta.uid, index), MacAddress::octets),
             model: nic.model.unwrap_or_else(|| vm.spec.preset.nic_model()),
             bridge: network.spec.bridge.filter(|_| namespace.is_none()),
             namespace,

@@ -110,7 +110,7 @@ fn clear_unique_fields(spec: &mut VmSpec) {
     }
     for nic in spec.nics.iter_mut().flatten() {
         nic.ports.clear();
-        nic.ip = None;
+        (nic.ip, nic.mac) = (None, None);
     }
 }
 

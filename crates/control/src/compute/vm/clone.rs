@@ -71,7 +71,7 @@ fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
         cloud_init.hostname = None;
     }
     for nic in spec.nics.iter_mut().flatten() {
-        nic.ip = None;
+        (nic.ip, nic.mac) = (None, None);
     }
     let ports = spec.nics.iter_mut().flatten().flat_map(|nic| std::mem::take(&mut nic.ports));
     let mut log: Vec<String> = ports

@@ -47,6 +47,7 @@ pub(crate) fn create_from_backup(
     resolve_boot_image(state, txn, &project, &spec)?;
     connect_nics(&mut spec, source.body)?;
     let mut log = drop_missing_references(state, &project, &mut spec)?;
+    log.extend(drop_unavailable_macs(state, &project, &mut spec));
     log.extend(drop_unavailable_ports(state, &project, &mut spec));
     let rows = hardware::rows(state, txn, &project, &mut spec, None)?;
     let mut disks = disks::Disks::default();
@@ -184,4 +185,24 @@ fn drop_unavailable_ports(
         nic.ports.clear();
     }
     Some(format!("no ports are forwarded: {error}"))
+}
+
+/// A copy gets new MAC addresses while the original still has them.
+fn drop_unavailable_macs(
+    state: &Snapshot,
+    project: &ProjectRef,
+    spec: &mut VmSpec,
+) -> Option<String> {
+    let nics = spec.nics.as_mut().filter(|nics| nics.iter().any(|nic| nic.mac.is_some()))?;
+    let mut probe = nics.clone();
+    for nic in &mut probe {
+        nic.ports.clear();
+    }
+    let error = ports::resolve_ports(state, &mut Txn::new(), project, &mut probe, None).err();
+    let error =
+        error.filter(|it| it.field.as_ref().is_some_and(|field| field.ends_with("].mac")))?;
+    for nic in nics {
+        nic.mac = None;
+    }
+    Some(format!("the NICs have new MAC addresses: {error}"))
 }

@@ -35,6 +35,10 @@ pub(super) fn resolve_ports(
         nic.network = Some(network);
         crate::network::nic::check(&found, nic, &format!("spec.nics[{n}]"))?;
         add_row(&mut rows, row(index::NETWORK, &found.meta.uid));
+        if let Some(address) = nic.mac {
+            super::mac::claim(state, txn, &found, address, &mut rows, vm_key)
+                .map_err(|error| error.at(format!("spec.nics[{n}].mac")))?;
+        }
         if found.spec.kind == NetworkKind::Bridge && !nic.ports.is_empty() {
             let message = format!("network \"{}\" is a bridge: it forwards no ports", found.name());
             return Err(Error::invalid(format!("spec.nics[{n}].ports"), message)

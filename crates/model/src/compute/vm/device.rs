@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::hardware::{DiskBus, NicModel};
+use super::mac::MacAddress;
 use crate::name::Name;
 use crate::network::Cidr;
 use crate::storage::catalogue::ImageName;
@@ -48,6 +49,9 @@ pub struct Nic {
     /// Defaults to the preset's NIC model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<NicModel>,
+    /// Defaults to an address that is derived from the VM's UID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mac: Option<MacAddress>,
     /// The IPv4 address. On a managed network it defaults to a free one. On a filtered bridge
     /// network it restricts the guest to this source address.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -216,7 +216,7 @@ fn port_settings(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
 }
 
 pub(super) fn same_nic(old: &Nic, desired: &Nic) -> bool {
-    (&old.network, old.model) == (&desired.network, desired.model)
+    (&old.network, old.model, old.mac) == (&desired.network, desired.model, desired.mac)
 }
 
 fn without(ports: &[PortForward], others: &[PortForward]) -> Vec<PortForward> {
