@@ -1,0 +1,83 @@
+//! Templates: what they copy from a VM, and their versions.
+
+use novacron_model::{Image, Network, ScalingGroup, Secret, Snapshot, Template, Vm};
+use serde_json::json;
+
+use super::fixture::{World, error_text};
+use super::scaling_groups::member_vm;
+
+#[test]
+fn a_template_copies_a_running_vm_without_its_identity() {
+    let mut world = World::single();
+    world.image("base", Some(2));
+    let nics = json!([{"mac": "00:50:56:00:00:01", "ports": [{"host": 8080, "guest": 80}]}]);
+    let cloud_init = json!({"hostname": "web", "password": "hunter2"});
+    let spec = json!({"run": "running", "image": "base", "nics": nics, "cloud_init": cloud_init});
+    world.create::<Vm>("web", spec).unwrap();
+    world.run_event_driven();
+    let task = world.create::<Template>("web-v1", json!({"from": {"vm": "web"}})).unwrap();
+    let group = json!({"template": "web-v1", "policy": {"max": 1}});
+    world.create::<ScalingGroup>("web", group).unwrap();
+    world.run_event_driven();
+    assert!(world.get::<Image>("template-web-v1-1").status.location.is_some());
+    assert_eq!((world.list::<Snapshot>().len(), world.list::<Vm>().len()), (1, 1));
+    assert!(world.get::<ScalingGroup>("web").status.reason.unwrap().contains("being imported"));
+
+    let content = json!({"kind": "disk", "ready": world.now.to_string(), "virtual_size": 1 << 30});
+    world.report(&world.key::<Image>("template-web-v1-1"), "content", &content);
+    world.run();
+    assert_eq!(world.outcome(task), "succeeded");
+    assert!(world.list::<Snapshot>().is_empty());
+    let member = world.list::<Vm>().pop().unwrap().spec;
+    assert_eq!(member.image.unwrap().as_str(), "template-web-v1-1");
+    let (nic, cloud_init) = (member.nics.unwrap().remove(0), member.cloud_init.unwrap());
+    assert_eq!((nic.mac, nic.ports.len(), cloud_init.hostname), (None, 0, None));
+    assert_eq!(cloud_init.password, Some(Secret::Sealed { sealed: "sealed hunter2".into() }));
+
+    world.delete::<ScalingGroup>("web", false).unwrap();
+    world.run();
+    world.delete::<Template>("web-v1", false).unwrap();
+    world.run();
+    assert_eq!(world.list::<Image>().len(), 1, "the copied disks go with their template");
+}
+
+#[test]
+fn each_change_is_a_version_and_old_ones_are_pruned_unless_used() {
+    let mut world = World::new(&[("n1", 64, 512)]);
+    world.create::<Template>("app", json!({"vm": member_vm(1)})).unwrap();
+    let group = json!({"template": "app", "template_version": 1, "policy": {"min": 0, "max": 1}});
+    world.create::<ScalingGroup>("web", group).unwrap();
+    for cpus in (1..=25).chain([25]) {
+        world.set::<Template>("app", &json!({"vm": member_vm(cpus)})).unwrap();
+    }
+    let status = world.get::<Template>("app").status;
+    let kept: Vec<u64> = status.versions.iter().map(|summary| summary.version).collect();
+    assert_eq!((status.version, kept), (25, std::iter::once(1).chain(6..=25).collect()));
+}
+
+#[test]
+fn what_only_one_vm_can_have_is_refused() {
+    let mut world = World::single();
+    for (field, value, expected) in [
+        ("nics", json!([{"ports": [{"host": 80, "guest": 80}]}]), "spec.vm.nics[0]: "),
+        ("disks", json!([{"name": "root", "volume": "data"}]), "spec.vm.disks[0].volume: "),
+        ("disks", json!([]), "nothing to boot from"),
+        ("cpus", json!(0), "spec.vm.cpus: "),
+    ] {
+        let mut vm = member_vm(1);
+        vm[field] = value;
+        let error = error_text(world.create::<Template>("app", json!({"vm": vm})));
+        assert!(error.contains(expected), "{error}");
+    }
+    let copy = json!({"source": {"vm": {"vm": "web"}}});
+    assert!(error_text(world.create::<Image>("copy", copy)).contains("only a template"));
+}
+
+#[test]
+fn a_mac_address_is_unique_on_its_network() {
+    let mut world = World::single();
+    world.create::<Network>("lan", json!({"kind": "bridge", "bridge": "br0"})).unwrap();
+    let spec = json!({"nics": [{"network": "lan", "mac": "00:50:56:00:00:01"}]});
+    world.create::<Vm>("first", spec.clone()).unwrap();
+    assert!(error_text(world.create::<Vm>("second", spec)).contains("is used by VM \"first\""));
+}
