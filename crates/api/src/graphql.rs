@@ -8,6 +8,7 @@
 mod account;
 mod autoscaling;
 mod history;
+mod import;
 mod inputs;
 mod keys;
 mod limits;

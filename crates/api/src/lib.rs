@@ -23,6 +23,7 @@ mod forward;
 pub mod gateway;
 pub mod graphql;
 pub mod history;
+mod import;
 mod keys;
 pub mod metrics;
 pub mod metrics_query;

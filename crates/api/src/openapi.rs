@@ -6,6 +6,7 @@
 mod autoscaling;
 mod guest;
 pub(crate) mod history;
+mod import;
 mod metrics;
 mod network_check;
 mod operation;
@@ -36,6 +37,7 @@ pub fn document() -> Value {
     network_check::add(&mut all);
     predictions::add(&mut all);
     autoscaling::add(&mut all);
+    import::add(&mut all);
     rest::add(&mut all);
     sessions::add(&mut all);
     traces::add(&mut all);

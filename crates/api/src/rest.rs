@@ -51,6 +51,7 @@ pub fn routes() -> Router<Arc<Api>> {
         .route("/v1/nodes/{name}/what-if-down", get(placement::node_down))
         .route("/v1/nodes/{name}/what-if-drained", get(placement::drained))
         .route("/v1/watch", get(watch::watch))
+        .route("/v1/projects/{project}/vm-import-plans", post(crate::import::post_plan))
         .route("/v1/projects/{project}/tasks/{name}/trace", get(traces::of_task))
         .route("/v1/traces/{name}", get(traces::by_id))
         .route(

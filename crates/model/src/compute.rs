@@ -7,6 +7,7 @@ pub mod file_mode;
 pub mod group;
 pub mod guest_access;
 pub mod host_device;
+pub mod import;
 pub mod placement;
 pub mod profile;
 pub mod vm;

@@ -65,6 +65,7 @@ const EXTRA_CHECKS: &[ExtraCheck] = &[
     ("GET /v1/projects/{project}/usage", "usage", InProject, "history:read"),
     ("GET /v1/usage", "-", System, "history:read"),
     ("-", "progress", InProject, "task:read"),
+    ("POST /v1/projects/{project}/vm-import-plans", "planVmImport", InProject, "vm:create"),
     ("GET /v1/projects/{project}/tasks/{name}/trace", "taskTrace", InProject, "task:read"),
     ("GET /v1/traces/{name}", "trace", System, "task:read"),
     ("POST /v1/projects/{project}/scaling-simulations", "simulateScaling", InProject,

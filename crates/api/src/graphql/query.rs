@@ -40,6 +40,7 @@ pub(super) fn root(types: &Types) -> Object {
         .field(super::traffic::field())
         .field(catalogue_field())
         .field(super::autoscaling::simulate(types))
+        .field(super::import::plan(types))
         .field(system_field())
         .field(session_field())
         .field(account::offer())

@@ -130,6 +130,8 @@ fn model(rows: &[Row]) -> Components {
     collect::<System>(&mut found);
     collect::<Explanation>(&mut found);
     collect::<novacron_model::network::check::NetworkCheck>(&mut found);
+    collect::<novacron_model::compute::import::ImportPlan>(&mut found);
+    collect::<novacron_model::compute::import::ImportRequest>(&mut found);
     collect::<novacron_model::autoscaling::simulation::ScalingSimulation>(&mut found);
     collect::<novacron_model::autoscaling::simulation::ScalingSimulationRequest>(&mut found);
     collect::<PlacementDryRun>(&mut found);
@@ -366,6 +368,7 @@ pub(crate) fn reachable_from_requests(all: &Components, rows: &[Row]) -> BTreeSe
     let bodies = [
         "ExecRequest",
         "TicketRequest",
+        "ImportRequest",
         "ScalingSimulationRequest",
         "BalanceRequest",
         "RebalancerSettings",

@@ -17,6 +17,7 @@ mod explain;
 mod file;
 mod ha;
 mod hardware;
+mod import;
 mod lifecycle;
 mod logs;
 mod migrate;
@@ -109,8 +110,8 @@ pub enum VmCommand {
     Logs(logs::LogsArgs),
     /// Export a stopped VM, or a snapshot, to a single file
     Export(transfer::ExportArgs),
-    /// Create a VM from a file written by `export`
-    Import(Box<transfer::ImportArgs>),
+    /// Import a VM from an OVA, OVF, VMware, libvirt or Proxmox file, or from an export
+    Import(Box<import::ImportArgs>),
     /// Copy files to and from the guest
     #[command(subcommand)]
     File(file::FileCommand),
@@ -165,7 +166,7 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
         VmCommand::Ssh(args) => ssh::ssh(session, &args).await,
         VmCommand::Logs(args) => logs::logs(session, &args).await,
         VmCommand::Export(args) => transfer::export(session, &args).await,
-        VmCommand::Import(args) => transfer::import(session, &args).await,
+        VmCommand::Import(args) => Box::pin(import::import(session, &args)).await,
         VmCommand::File(command) => file::run(session, command).await,
     }
 }

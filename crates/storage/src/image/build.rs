@@ -119,7 +119,7 @@ impl Importer {
     async fn read_ovf(&self, path: &Path, build: &Build<'_>) -> Result<Bundle> {
         let ovf = Ovf::parse(&descriptor::text_of(&read_descriptor(path)?))?;
         let (machine, mut disks) = (ovf.machine()?, Vec::new());
-        for (disk, source) in machine.disks.iter().zip(ovf.disks()?) {
+        for (disk, source) in machine.disks.iter().zip(ovf.disks()) {
             let name = format!("disk-{}", disk.name);
             let path = build.unpacked.join(&name);
             match source {

@@ -70,6 +70,20 @@ pub async fn ensure_imported(session: &Session, source: &str) -> Result<String> 
     Ok(name)
 }
 
+/// Uploads a local file or block device, and waits until the image is ready.
+pub async fn import_file(
+    session: &Session,
+    file: &Path,
+    name: &str,
+    pool: Option<&str>,
+) -> Result<()> {
+    let mut spec = json!({"source": {"upload": {}}});
+    put(&mut spec, "pool", pool);
+    let response =
+        upload::send(session, name, file, &draft(name, &LabelArgs::default(), &spec)).await?;
+    task::finish(session, response).await
+}
+
 /// Imports an exported VM as an image. Returns the image name and the machine description that the
 /// export contains.
 pub async fn import_vm_export(

@@ -1,0 +1,217 @@
+//! `import`: creates a VM from a file that `export` wrote, or from another hypervisor's VM.
+//!
+//! The server translates a foreign definition into a plan. Its disks are then uploaded as images,
+//! and the VM is created from them. Nothing is uploaded until the plan has passed admission and
+//! every file has been found.
+
+mod files;
+mod report;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use novacron_model::compute::import::ImportPlan;
+use serde_json::{Value, json};
+
+use self::files::Definition;
+use super::NOUN;
+use crate::args::{LabelArgs, WaitArgs, draft, put};
+use crate::client::{ApiRequest, ApiResponse, segment};
+use crate::decode::decode;
+use crate::failure::{Failure, Result};
+use crate::session::Session;
+use crate::storage::image;
+use crate::{output, task};
+
+#[derive(Debug, Clone, Args)]
+pub struct ImportArgs {
+    /// OVA, OVF, .vmx, libvirt XML, Proxmox .conf or a file written by `export`; an OVA or an
+    /// export may also be - for stdin or an http(s) URL
+    #[arg(value_name = "PATH|URL")]
+    source: String,
+    /// Name of the VM [default: the name stored in the file]
+    #[arg(value_name = "VM")]
+    name: Option<String>,
+    /// Show the VM and every setting that is changed or dropped; needs no disks
+    #[arg(long)]
+    dry_run: bool,
+    /// Name of the image that backs the VM's disks [default: the VM argument, or the file's name]
+    #[arg(long)]
+    image: Option<String>,
+    /// Storage pool for the image
+    #[arg(long)]
+    pool: Option<String>,
+    /// Start the VM after the import
+    #[arg(long)]
+    start: bool,
+    #[command(flatten)]
+    mapping: MappingArgs,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+/// The options that apply only to another hypervisor's definition.
+#[derive(Debug, Clone, Default, PartialEq, Args)]
+struct MappingArgs {
+    /// Attach the NICs of a source network, or without SOURCE= all NICs, to this network; may be
+    /// repeated
+    #[arg(long = "network", value_name = "[SOURCE=]NETWORK")]
+    networks: Vec<String>,
+    /// File or block device of a disk, by its name or slot (scsi0=/dev/pve/vm-100-disk-0); may be
+    /// repeated
+    #[arg(long = "disk", value_name = "DISK=PATH")]
+    disks: Vec<String>,
+    /// Directory with the disk files [default: that of the definition]
+    #[arg(long, value_name = "DIR")]
+    disk_dir: Option<PathBuf>,
+    /// Bus of all disks [default: virtio if the guest used it, otherwise sata]
+    #[arg(long, value_name = "BUS", value_parser = ["virtio", "sata"])]
+    disk_bus: Option<String>,
+    /// Model of all NICs [default: virtio if the guest used it, otherwise e1000e]
+    #[arg(long, value_name = "MODEL", value_parser = ["virtio", "e1000e"])]
+    nic_model: Option<String>,
+    /// Give the NICs new MAC addresses
+    #[arg(long)]
+    new_macs: bool,
+    /// VM to import from an OVF descriptor that has several
+    #[arg(long, value_name = "NAME")]
+    system: Option<String>,
+    /// OVF deployment option [default: the descriptor's default]
+    #[arg(long, value_name = "ID")]
+    configuration: Option<String>,
+}
+
+pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
+    let Some(definition) = files::read_definition(Path::new(&args.source))? else {
+        return import_bundle(session, args).await;
+    };
+    let path = format!("/v1/projects/{}/vm-import-plans", segment(&session.project));
+    let response = session.client.call(ApiRequest::post(path, &request(args, &definition))).await?;
+    if args.dry_run {
+        return session.print(&response.value, report::plan);
+    }
+    let mut plan: ImportPlan = decode(&response.value)?;
+    if let Some(refusal) = plan.refusal.take() {
+        return Err(refusal.into());
+    }
+    let uploads = uploads(args, &definition, &plan)?;
+    if session.is_table() && !plan.changes.is_empty() {
+        output::note(report::changes(&plan));
+    }
+    let mut spec = response.value["spec"].clone();
+    let mut images = Vec::new();
+    for upload in &uploads {
+        let (pool, file) = (args.pool.as_deref(), &upload.file);
+        if let Err(failure) = image::import_file(session, file, &upload.image, pool).await {
+            delete_images(session, &images).await;
+            return Err(failure);
+        }
+        images.push(upload.image.as_str());
+        match upload.disk {
+            Some(position) => spec["disks"][position]["image"] = upload.image.as_str().into(),
+            None => spec["image"] = upload.image.as_str().into(),
+        }
+    }
+    let created = create(session, args, plan.name.as_str(), spec).await;
+    if created.is_err() {
+        delete_images(session, &images).await;
+    }
+    wait(session, args, plan.name.as_str(), created?).await
+}
+
+fn request(args: &ImportArgs, definition: &Definition) -> Value {
+    let mapping = &args.mapping;
+    let networks = mapping.networks.iter().map(|text| match text.rsplit_once('=') {
+        Some((from, to)) => json!({"from": from, "to": to}),
+        None => json!({"to": text}),
+    });
+    let networks: Vec<_> = networks.collect();
+    let mut body =
+        json!({"definition": definition.text, "networks": networks, "new_macs": mapping.new_macs});
+    put(&mut body, "name", args.name.clone());
+    put(&mut body, "pool", args.pool.clone());
+    put(&mut body, "disk_bus", mapping.disk_bus.clone());
+    put(&mut body, "nic_model", mapping.nic_model.clone());
+    put(&mut body, "system", mapping.system.clone());
+    put(&mut body, "configuration", mapping.configuration.clone());
+    body
+}
+
+/// A file that becomes an image.
+struct Upload {
+    file: PathBuf,
+    image: String,
+    /// The position of its disk; `None` for an OVA, which has all disks.
+    disk: Option<usize>,
+}
+
+fn uploads(args: &ImportArgs, definition: &Definition, plan: &ImportPlan) -> Result<Vec<Upload>> {
+    let (source, mapping) = (Path::new(&args.source), &args.mapping);
+    let image = args.image.as_deref().unwrap_or(plan.name.as_str());
+    if definition.is_archive {
+        if mapping.system.is_some() || mapping.disk_dir.is_some() || !mapping.disks.is_empty() {
+            return Err(Failure::usage("an OVA is imported as a whole")
+                .hint("unpack it with `tar xf`, and import its .ovf file"));
+        }
+        let whole = Upload { file: source.to_owned(), image: image.to_owned(), disk: None };
+        return Ok(if plan.disks.is_empty() { Vec::new() } else { vec![whole] });
+    }
+    let directory = mapping.disk_dir.as_deref().or(source.parent()).unwrap_or(Path::new(""));
+    let found = files::locate(&plan.disks, directory, &mapping.disks)?;
+    let upload = |(position, file): (usize, PathBuf)| {
+        let image = format!("{image}-{}", plan.disks[position].name);
+        Upload { file, image, disk: Some(position) }
+    };
+    Ok(found.into_iter().map(upload).collect())
+}
+
+async fn delete_images(session: &Session, images: &[&str]) {
+    for name in images {
+        let call = ApiRequest::delete(image::NOUN.path(&session.project, name));
+        if session.client.call(call).await.is_err() {
+            output::note(format!("{} was kept", image::NOUN.display_name(name)));
+        }
+    }
+}
+
+/// Imports a file as one image. The server fills in the rest of the VM's spec from that image.
+async fn import_bundle(session: &Session, args: &ImportArgs) -> Result<()> {
+    if args.dry_run || args.mapping != MappingArgs::default() {
+        let message = format!("{} is not a VM definition or an uncompressed OVA file", args.source);
+        return Err(Failure::usage(message)
+            .hint("--dry-run and the options that map hardware need such a local file"));
+    }
+    let image = args.image.as_deref().or(args.name.as_deref());
+    let pool = args.pool.as_deref();
+    let (image, machine) = image::import_vm_export(session, &args.source, image, pool).await?;
+    let name = args.name.as_deref().unwrap_or(machine.name.as_str());
+    let response =
+        create(session, args, name, json!({"image": image})).await.map_err(|failure| {
+            failure.hint(format!(
+                "the image was kept; retry with `novacron vm create VM --image {image}`"
+            ))
+        })?;
+    wait(session, args, name, response).await
+}
+
+async fn create(
+    session: &Session,
+    args: &ImportArgs,
+    name: &str,
+    mut spec: Value,
+) -> Result<ApiResponse> {
+    spec["run"] = if args.start { "running" } else { "stopped" }.into();
+    session.create(&NOUN, &draft(name, &LabelArgs::default(), &spec)).await
+}
+
+async fn wait(
+    session: &Session,
+    args: &ImportArgs,
+    name: &str,
+    response: ApiResponse,
+) -> Result<()> {
+    let done = if args.start { "is running" } else { "created" };
+    let sentence = format!("{} {done}", NOUN.display_name(name));
+    let path = NOUN.path(&session.project, name);
+    task::wait_and_report(session, response, &args.wait, &sentence, Some(path)).await
+}

@@ -1,0 +1,185 @@
+//! Finds a VM's definition and disks among local files.
+//!
+//! A definition may come from anyone, so its paths are never followed: a disk is looked up by its
+//! file name in one directory, unless the user names its path.
+
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::path::{Path, PathBuf};
+
+use novacron_model::compute::import::ImportDisk;
+use novacron_model::text;
+
+use crate::failure::{Failure, Result};
+use crate::input::expand_home;
+use crate::table::one_line;
+
+/// Leaves room for the JSON escapes within the size limit of a request.
+const DEFINITION_BYTES_MAX: u64 = 800 << 10;
+/// A definition is recognized by this many bytes.
+const HEAD_BYTES: u64 = 64 << 10;
+const ENTRIES_MAX: usize = 4096;
+/// Volumes of LVM, ZFS and Ceph have no extension until they are exported.
+const EXTENSIONS: [&str; 5] = ["", ".qcow2", ".raw", ".img", ".vmdk"];
+
+pub struct Definition {
+    pub text: String,
+    /// It is the descriptor inside an OVA.
+    pub is_archive: bool,
+}
+
+/// The definition in a local file or OVA; `None` for anything else.
+pub fn read_definition(path: &Path) -> Result<Option<Definition>> {
+    if !path.is_file() {
+        return Ok(None);
+    }
+    let unreadable =
+        |error: io::Error| Failure::usage(format!("{} cannot be read: {error}", path.display()));
+    read_file(path).map_err(unreadable)
+}
+
+fn read_file(path: &Path) -> io::Result<Option<Definition>> {
+    let (mut file, mut head) = (File::open(path)?, Vec::new());
+    (&file).take(HEAD_BYTES).read_to_end(&mut head)?;
+    file.rewind()?;
+    if head.get(257..).is_some_and(|magic| magic.starts_with(b"ustar")) {
+        return Ok(descriptor_of(file)?.map(|text| Definition { text, is_archive: true }));
+    }
+    // A damaged definition gets the server's explanation too.
+    let is_named =
+        |extension| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(extension));
+    let is_definition = ["ovf", "vmx", "xml", "conf"].into_iter().any(is_named)
+        || decode(&head).is_some_and(|text| novacron_import::detect(&text).is_some());
+    if !is_definition {
+        return Ok(None);
+    }
+    Ok(Some(Definition { text: read_text(file)?, is_archive: false }))
+}
+
+/// Skips over the disks without reading them. The server reports a damaged archive.
+fn descriptor_of(file: File) -> io::Result<Option<String>> {
+    let mut archive = tar::Archive::new(file);
+    for entry in archive.entries_with_seek()?.take(ENTRIES_MAX).map_while(io::Result::ok) {
+        let name = String::from_utf8_lossy(&entry.path_bytes()).to_ascii_lowercase();
+        let name = name.rsplit('/').next().unwrap_or_default();
+        // macOS stores the attributes of `NAME` in `._NAME`.
+        if name.rsplit('.').next() == Some("ovf") && !name.starts_with("._") {
+            return read_text(entry).map(Some);
+        }
+    }
+    Ok(None)
+}
+
+fn read_text(reader: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    reader.take(DEFINITION_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > DEFINITION_BYTES_MAX {
+        let limit = DEFINITION_BYTES_MAX >> 10;
+        return Err(io::Error::other(format!("the definition is larger than {limit} KiB")));
+    }
+    decode(&bytes).ok_or_else(|| io::Error::other("the definition is not text"))
+}
+
+/// VMware on Windows writes a single-byte encoding, which is read as Latin-1.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let latin = || bytes.iter().copied().map(char::from).collect();
+    let text: String = text::decode(bytes).unwrap_or_else(|_| latin());
+    let text = text.trim_end_matches('\0');
+    (!text.contains('\0')).then(|| text.to_owned())
+}
+
+/// The position and the file of each disk that has content. `given` are `DISK=PATH` options.
+pub fn locate(
+    disks: &[ImportDisk],
+    directory: &Path,
+    given: &[String],
+) -> Result<Vec<(usize, PathBuf)>> {
+    let mut paths = vec![None; disks.len()];
+    for option in given {
+        let (name, path) = option.split_once('=').unwrap_or((option, ""));
+        let position = disks.iter().position(|it| it.name.as_str() == name || it.slot == name);
+        let position = position.filter(|_| !path.is_empty()).ok_or_else(|| {
+            Failure::usage(format!("--disk {option} names no disk of the VM and its path"))
+                .hint("--dry-run lists the disks; write --disk NAME=PATH")
+        })?;
+        let path = expand_home(Path::new(path));
+        if !path.exists() {
+            return Err(Failure::usage(format!("{} does not exist", path.display())));
+        }
+        paths[position] = Some(path);
+    }
+    let mut found: Vec<(usize, PathBuf)> = Vec::new();
+    for (position, (disk, path)) in disks.iter().zip(paths).enumerate() {
+        let path = match (path, &disk.source) {
+            (Some(path), _) => path,
+            (None, Some(_)) => find(disk, directory)?,
+            (None, None) => continue,
+        };
+        // Volumes on different storages may have the same name.
+        let same =
+            found.iter().find(|(other, it)| *it == path && disks[*other].source != disk.source);
+        if let Some((other, _)) = same {
+            let (first, second) = (&disks[*other].name, &disk.name);
+            let message =
+                format!("disks \"{first}\" and \"{second}\" both match {}", path.display());
+            return Err(Failure::usage(message).hint("name their files with --disk DISK=PATH"));
+        }
+        found.push((position, path));
+    }
+    Ok(found)
+}
+
+fn find(disk: &ImportDisk, directory: &Path) -> Result<PathBuf> {
+    let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
+    let hint = format!("copy it there, or name it with --disk {}=PATH", disk.name);
+    let name = disk.file.as_deref().filter(|name| !name.contains('/'));
+    let candidates = name.into_iter().flat_map(|name| EXTENSIONS.map(|it| format!("{name}{it}")));
+    let Some(path) = candidates.map(|name| directory.join(name)).find(|path| path.is_file()) else {
+        let source = one_line(disk.source.as_deref().unwrap_or_default());
+        let message =
+            format!("disk \"{}\" ({source}) is not in {}", disk.name, directory.display());
+        return Err(Failure::usage(message).hint(hint));
+    };
+    if path.canonicalize()?.parent() != Some(directory.canonicalize()?.as_path()) {
+        let message = format!("{} is a link to a file outside its directory", path.display());
+        return Err(Failure::usage(message).hint(hint));
+    }
+    Ok(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn disk(name: &str, source: &str, file: &str) -> ImportDisk {
+        serde_json::from_value(json!({"name": name, "slot": name, "source": source, "file": file}))
+            .unwrap()
+    }
+
+    #[test]
+    fn disks_are_taken_only_from_the_directory_or_from_the_user() {
+        let (inside, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let other = outside.path().join("other.raw");
+        std::fs::write(&other, "x").unwrap();
+        let disks = [disk("root", other.to_str().unwrap(), "other.raw")];
+        let problem = || locate(&disks, inside.path(), &[]).unwrap_err().message;
+        assert!(problem().contains("is not in"), "{}", problem());
+        std::os::unix::fs::symlink(&other, inside.path().join("other.raw")).unwrap();
+        assert!(problem().contains("outside its directory"), "{}", problem());
+        let given = [format!("root={}", other.display())];
+        assert_eq!(locate(&disks, inside.path(), &given).unwrap(), [(0, other)]);
+    }
+
+    #[test]
+    fn two_volumes_with_one_name_are_not_read_from_the_same_file() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("vm-1-disk-0.qcow2"), "x").unwrap();
+        let lvm = disk("root", "lvm:vm-1-disk-0", "vm-1-disk-0");
+        let file = disk("disk1", "dir:1/vm-1-disk-0.qcow2", "vm-1-disk-0.qcow2");
+        assert_eq!(locate(std::slice::from_ref(&lvm), directory.path(), &[]).unwrap().len(), 1);
+        let failure = locate(&[lvm, file], directory.path(), &[]).unwrap_err();
+        assert!(failure.message.contains("both match"), "{}", failure.message);
+    }
+}

@@ -1,0 +1,48 @@
+//! Shows the plan of an import.
+
+use novacron_model::compute::import::ImportPlan;
+use novacron_model::{Error, Time};
+
+use crate::table::{Column, detail_view, lines, one_line, size, text};
+
+const COLUMNS: &[Column<ImportPlan>] = &[
+    Column::new("Name", |plan| text(&plan.name)),
+    Column::new("Source", |plan| text(&plan.format)),
+    Column::new("CPUs", |plan| text(&plan.spec.cpus)),
+    Column::new("Memory", |plan| size(plan.spec.memory)),
+    Column::new("Preset", |plan| text(&plan.spec.preset)),
+    Column::new("Firmware", |plan| text(&plan.spec.firmware)),
+    Column::new("TPM", |plan| text(&plan.spec.tpm.then_some(true))),
+    Column::new("Disks", disks),
+    Column::new("CD-ROMs", |plan| {
+        text(&plan.spec.cdroms.iter().map(|drive| &drive.name).collect::<Vec<_>>())
+    }),
+    Column::new("Boot order", |plan| text(&plan.spec.boot)),
+    Column::new("NICs", |plan| {
+        lines(plan.spec.nics.iter().flatten().map(|nic| {
+            let mac = nic.mac.map_or_else(|| "new MAC address".to_owned(), |mac| mac.to_string());
+            format!("{}, {mac}, network {}", text(&nic.model), text(&nic.network))
+        }))
+    }),
+    Column::new("Refused", |plan| text(&plan.refusal.as_ref().map(Error::with_hint))),
+];
+
+pub fn plan(plan: &ImportPlan) -> String {
+    let vm = detail_view(COLUMNS, plan, Time::default());
+    if plan.changes.is_empty() { vm } else { format!("{vm}\n\n{}", changes(plan)) }
+}
+
+pub fn changes(plan: &ImportPlan) -> String {
+    let changes = plan.changes.iter();
+    lines(
+        changes.map(|it| one_line(&format!("{} {}: {}", text(&it.action), it.setting, it.detail))),
+    )
+}
+
+fn disks(plan: &ImportPlan) -> String {
+    lines(plan.disks.iter().zip(&plan.spec.disks).map(|(imported, disk)| {
+        let size = imported.size.map_or_else(String::new, |size| format!("{size}, "));
+        let source = one_line(imported.source.as_deref().unwrap_or("empty"));
+        format!("{}: {}, {size}{source} ({})", disk.name, text(&disk.bus), imported.slot)
+    }))
+}

@@ -1,0 +1,139 @@
+//! Reads an OVF descriptor (DMTF DSP0243, versions 1 and 2), with the extensions of VMware and
+//! `VirtualBox`.
+
+mod hardware;
+
+use std::collections::BTreeMap;
+
+use crate::definition::is_windows;
+use crate::xml::Element;
+use crate::{Definition, Error, Firmware, Options, Result, printable};
+
+/// The parts of the envelope that the items of one VM refer to.
+struct Package<'a> {
+    files: Vec<&'a Element>,
+    disks: Vec<&'a Element>,
+    system: &'a Element,
+    /// The envelope has no other VM.
+    is_alone: bool,
+    /// The selected deployment option.
+    configuration: Option<&'a str>,
+}
+
+pub fn read(envelope: &Element, options: &Options, vm: &mut Definition) -> Result<()> {
+    let mut systems = envelope.descendants("VirtualSystem");
+    // OVF 0.9 and oVirt give the type in an attribute.
+    let is_system =
+        |it: &&Element| it.attribute("type").is_some_and(|it| it.contains("VirtualSystem_"));
+    systems.extend(envelope.descendants("Content").into_iter().filter(is_system));
+    let system = select_system(&systems, options.system.as_deref())?;
+    let package = Package {
+        files: envelope.child("References").map(|it| it.descendants("File")).unwrap_or_default(),
+        disks: envelope.descendants("Disk"),
+        system,
+        is_alone: systems.len() == 1,
+        configuration: select_configuration(envelope, options.configuration.as_deref(), vm)?,
+    };
+    name_of(system).clone_into(&mut vm.name);
+    let annotation = section(system, "AnnotationSection").and_then(|it| it.text_of("Annotation"));
+    annotation.unwrap_or_default().clone_into(&mut vm.notes);
+    if let Some(os) = section(system, "OperatingSystemSection") {
+        let names = os.children.iter().filter(|it| it.name != "Info").map(Element::text);
+        vm.windows = names.chain(os.attribute("osType")).any(is_windows);
+    }
+    let hardware = section(system, "VirtualHardwareSection");
+    let hardware = hardware.ok_or_else(|| Error::new("the VM has no VirtualHardwareSection"))?;
+    hardware::read(&package, hardware, vm)?;
+    vmware_settings(hardware, vm);
+    virtualbox_settings(system, vm);
+    let properties = system.descendants("Property");
+    vm.dropped_names("OVF properties", properties.iter().filter_map(|it| it.attribute("key")));
+    let sections =
+        ["EulaSection", "GuestCustomizationSection", "InstallSection", "BootOrderSection"];
+    vm.dropped_names("sections", sections.into_iter().filter(|it| system.child(it).is_some()));
+    Ok(())
+}
+
+fn section<'a>(system: &'a Element, name: &str) -> Option<&'a Element> {
+    let is_typed = |it: &&Element| it.attribute("type").is_some_and(|kind| kind.contains(name));
+    system.child(name).or_else(|| system.named("Section").find(is_typed))
+}
+
+fn name_of(system: &Element) -> &str {
+    system.text_of("Name").or_else(|| system.attribute("id")).unwrap_or_default()
+}
+
+fn select_system<'a>(systems: &[&'a Element], wanted: Option<&str>) -> Result<&'a Element> {
+    let is_wanted = |it: &&&Element| it.attribute("id") == wanted || Some(name_of(it)) == wanted;
+    let problem = match (systems, wanted) {
+        ([], _) => return Err(Error::new("the OVF descriptor has no VirtualSystem")),
+        ([only], None) => return Ok(only),
+        (_, None) => format!("the OVF descriptor has {} VMs", systems.len()),
+        (_, Some(name)) => match systems.iter().find(is_wanted) {
+            Some(system) => return Ok(system),
+            None => format!("the OVF descriptor has no VM \"{}\"", printable(name)),
+        },
+    };
+    let names: Vec<_> = systems.iter().take(20).map(|it| printable(name_of(it))).collect();
+    Err(Error::new(problem).hint(format!("select one with --system: {}", names.join(", "))))
+}
+
+/// The wanted deployment option, or the default one, or the first.
+fn select_configuration<'a>(
+    envelope: &'a Element,
+    wanted: Option<&str>,
+    vm: &mut Definition,
+) -> Result<Option<&'a str>> {
+    let section = envelope.child("DeploymentOptionSection");
+    let all: Vec<_> = section.into_iter().flat_map(|it| it.named("Configuration")).collect();
+    let ids: Vec<&str> = all.iter().filter_map(|it| it.attribute("id")).collect();
+    let default = all.iter().find(|it| matches!(it.attribute("default"), Some("true" | "1")));
+    let default = default.and_then(|it| it.attribute("id")).or(ids.first().copied());
+    let chosen = match wanted {
+        None => default,
+        Some(wanted) => Some(ids.iter().copied().find(|id| *id == wanted).ok_or_else(|| {
+            Error::new(format!("the OVF descriptor has no configuration \"{}\"", printable(wanted)))
+                .hint(format!("its configurations are: {}", printable(&ids.join(", "))))
+        })?),
+    };
+    vm.dropped_names("other configurations", ids.iter().filter(|id| Some(**id) != chosen));
+    Ok(chosen)
+}
+
+fn vmware_settings(hardware: &Element, vm: &mut Definition) {
+    let entries = hardware.named("Config").chain(hardware.named("ExtraConfig"));
+    let entries = entries.filter_map(|it| Some((it.attribute("key")?, it.attribute("value")?)));
+    let mut settings: BTreeMap<String, String> = entries
+        .map(|(key, value)| (key.to_ascii_lowercase(), value.to_ascii_lowercase()))
+        .collect();
+    let mut is_set = |keys: [&str; 2]| {
+        keys.map(|key| settings.remove(key)).iter().flatten().any(|value| value == "true")
+    };
+    let is_secure = is_set(["bootoptions.efisecurebootenabled", "uefi.secureboot.enabled"]);
+    // Nested virtualization needs the host's CPU features.
+    vm.host_cpu = is_set(["nestedhvenabled", "vhv.enable"]);
+    if settings.remove("firmware").is_some_and(|name| name.starts_with("efi")) {
+        vm.firmware = if is_secure { Firmware::UefiSecure } else { Firmware::Uefi };
+    }
+    let used = settings.iter().filter(|(_, value)| *value != "false");
+    vm.dropped_names("other settings", used.filter_map(|(key, _)| key.split('.').next()));
+}
+
+/// `VirtualBox` states the firmware and the MAC addresses only in its own section.
+fn virtualbox_settings(system: &Element, vm: &mut Definition) {
+    let Some(hardware) = system.child("Machine").and_then(|it| it.child("Hardware")) else {
+        return;
+    };
+    let firmware = hardware.attribute_of("Firmware", "type").unwrap_or_default();
+    if firmware.to_ascii_lowercase().starts_with("efi") {
+        vm.firmware = Firmware::Uefi;
+    }
+    vm.tpm |= hardware.attribute_of("TrustedPlatformModule", "type").is_some_and(|it| it != "None");
+    let adapters = hardware.descendants("Adapter");
+    let enabled = adapters.iter().filter(|it| it.attribute("enabled") == Some("true"));
+    let mut macs = enabled.map(|it| it.attribute("MACAddress"));
+    for nic in std::mem::take(&mut vm.nics) {
+        let mac = nic.mac.as_deref().or(macs.next().flatten());
+        vm.add_nic(&nic.slot, &nic.adapter, mac, nic.network.as_deref());
+    }
+}

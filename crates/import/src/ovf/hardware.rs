@@ -1,0 +1,236 @@
+//! Reads the items of an OVF hardware section (`CIM_ResourceAllocationSettingData`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Package;
+use crate::xml::Element;
+use crate::{Definition, Error, Result, bytes, number, printable};
+
+const ITEMS_MAX: usize = 1000;
+const MEMORY_DEFAULT: u64 = 1 << 30;
+
+/// The texts of an item's children, by name.
+type Item<'a> = BTreeMap<&'a str, &'a str>;
+
+fn field<'a>(item: &Item<'a>, name: &str) -> Option<&'a str> {
+    item.get(name).copied()
+}
+
+pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definition) -> Result<()> {
+    let items = items(hardware, package.configuration)?;
+    let mut attached = BTreeSet::new();
+    for (position, item) in items.iter().enumerate() {
+        let label = ["ElementName", "Caption"].into_iter().find_map(|name| field(item, name));
+        let slot = label.map_or_else(|| format!("item {}", position + 1), printable);
+        let resource = field(item, "HostResource").and_then(|path| path.rsplit('/').next());
+        let subtype = field(item, "ResourceSubType").unwrap_or_default();
+        let disk = package
+            .disks
+            .iter()
+            .position(|disk| resource.is_some() && disk.attribute("diskId") == resource);
+        match (field(item, "ResourceType").unwrap_or_default(), disk) {
+            ("3", _) => processors(item, vm)?,
+            ("4", _) => memory(item, vm)?,
+            ("10", _) => nic(package, item, &slot, vm),
+            ("15" | "16", _) => vm.add_cdrom(&slot, resource.and_then(|id| href(package, id))),
+            ("14", _) => vm.dropped(&slot, "floppy drives are not supported"),
+            (_, Some(index)) => {
+                attached.insert(index);
+                add_disk(package, package.disks[index], &slot, controller(item, &items), vm)?;
+            }
+            ("17" | "31", None) => {
+                let unknown = || Error::new(format!("\"{slot}\" names no disk of the descriptor"));
+                let file = resource.and_then(|id| href(package, id)).ok_or_else(unknown)?;
+                vm.add_disk(&slot, controller(item, &items), Some(inside_package(file)?), None);
+            }
+            // Controllers and the display.
+            ("5" | "6" | "20" | "24", _) => {}
+            _ if subtype.contains("vtpm") => vm.tpm = true,
+            ("21", _) => vm.changed(&slot, "the VM has one serial console"),
+            _ => vm.dropped(&slot, "this kind of device is not supported"),
+        }
+    }
+    let unattached =
+        package.disks.iter().enumerate().filter(|(index, _)| !attached.contains(index));
+    for (_, disk) in unattached.filter(|_| package.is_alone) {
+        add_disk(package, disk, disk.attribute("diskId").unwrap_or("disk"), "sata", vm)?;
+    }
+    if vm.memory == 0 {
+        vm.memory = MEMORY_DEFAULT;
+        vm.changed("memory", "not stated → 1 GiB");
+    }
+    Ok(())
+}
+
+/// The items of a configuration. Those with the same `InstanceID` are merged, and later values win.
+fn items<'a>(hardware: &'a Element, configuration: Option<&str>) -> Result<Vec<Item<'a>>> {
+    let mut items: Vec<Item<'a>> = Vec::new();
+    for element in &hardware.children {
+        let is_item = matches!(element.name.as_str(), "Item" | "StorageItem" | "EthernetPortItem");
+        let listed = element.attribute("configuration");
+        let applies =
+            listed.is_none_or(|ids| ids.split_whitespace().any(|id| Some(id) == configuration));
+        // An item with a bound gives the limit of a value, not the value.
+        if !is_item || !applies || matches!(element.attribute("bound"), Some("min" | "max")) {
+            continue;
+        }
+        let fields = element.children.iter().map(|child| match child.name.as_str() {
+            "InstanceId" => ("InstanceID", child.text()),
+            name => (name, child.text()),
+        });
+        let item: Item<'a> = fields.filter(|(_, text)| !text.is_empty()).collect();
+        // Some producers give different devices the same id.
+        let is_same = |other: &&mut Item<'a>| {
+            let kind = field(&item, "ResourceType");
+            listed.is_some()
+                && field(other, "InstanceID") == field(&item, "InstanceID")
+                && (kind.is_none() || kind == field(other, "ResourceType"))
+        };
+        match items.iter_mut().find(is_same) {
+            Some(earlier) => earlier.extend(item),
+            None => items.push(item),
+        }
+        if items.len() > ITEMS_MAX {
+            return Err(Error::new(format!("the VM has more than {ITEMS_MAX} hardware items")));
+        }
+    }
+    Ok(items)
+}
+
+fn processors(item: &Item<'_>, vm: &mut Definition) -> Result<()> {
+    let count =
+        |name| field(item, name).map(|text| number::<u32>("the CPU count", text)).transpose();
+    // oVirt states the topology instead of the quantity.
+    let mut product = 1_u32;
+    for name in ["num_of_sockets", "cpu_per_socket", "threads_per_cpu"] {
+        product = product.saturating_mul(count(name)?.unwrap_or(1));
+    }
+    vm.cpus = count("VirtualQuantity")?.unwrap_or(product);
+    let cores = count("CoresPerSocket").ok().flatten().unwrap_or(1);
+    vm.set_topology(vm.cpus / cores, cores);
+    allocation("CPU", item, vm);
+    Ok(())
+}
+
+fn memory(item: &Item<'_>, vm: &mut Definition) -> Result<()> {
+    let unit = unit(field(item, "AllocationUnits").unwrap_or("megabytes"))?;
+    vm.memory = bytes("the memory size", field(item, "VirtualQuantity").unwrap_or_default(), unit)?;
+    allocation("memory", item, vm);
+    Ok(())
+}
+
+fn allocation(resource: &str, item: &Item<'_>, vm: &mut Definition) {
+    let is_set = |name: &&str| field(item, name).is_some_and(|value| !matches!(value, "0" | "-1"));
+    vm.dropped_names(
+        &format!("{resource} allocation"),
+        ["Limit", "Reservation"].into_iter().filter(is_set),
+    );
+}
+
+fn nic(package: &Package<'_>, item: &Item<'_>, slot: &str, vm: &mut Definition) {
+    let listed = package.system.descendants("NetworkConnection");
+    let is_this =
+        |it: &&&Element| it.text_of("NetworkConnectionIndex") == field(item, "AddressOnParent");
+    let of_vcloud = listed.iter().find(is_this).and_then(|it| it.text_of("MACAddress"));
+    let mac = field(item, "Address").or(field(item, "MACAddress")).or(of_vcloud);
+    let adapter = field(item, "ResourceSubType").unwrap_or("e1000");
+    vm.add_nic(slot, adapter, mac, field(item, "Connection"));
+    if field(item, "AutomaticAllocation") == Some("false") {
+        vm.changed(slot, "disconnected → connected");
+    }
+}
+
+fn controller<'a>(disk: &Item<'a>, items: &[Item<'a>]) -> &'a str {
+    let id = field(disk, "Parent");
+    let Some(parent) = items.iter().find(|it| id.is_some() && field(it, "InstanceID") == id) else {
+        return "unknown controller";
+    };
+    // The subtype may list alternatives.
+    let subtype = field(parent, "ResourceSubType").unwrap_or_default();
+    let lower = subtype.to_ascii_lowercase();
+    match field(parent, "ResourceType") {
+        _ if lower.contains("virtio") => "virtio-scsi",
+        _ if lower.contains("nvme") => "nvme",
+        Some("5") => "ide",
+        Some("20") => "sata",
+        _ if lower == "virtualscsi" => "pvscsi",
+        _ => subtype.split_whitespace().next().unwrap_or("scsi"),
+    }
+}
+
+fn add_disk(
+    package: &Package<'_>,
+    disk: &Element,
+    slot: &str,
+    controller: &str,
+    vm: &mut Definition,
+) -> Result<()> {
+    let id = printable(disk.attribute("diskId").unwrap_or_default());
+    let unusable = |problem: &str| {
+        Error::new(format!("disk \"{id}\" {problem}"))
+            .hint("export the VM again, without snapshots and without splitting its files")
+    };
+    if disk.attribute("parentRef").is_some() {
+        return Err(unusable("names a parent disk"));
+    }
+    let unit = unit(disk.attribute("capacityAllocationUnits").unwrap_or("byte"))?;
+    let size = disk
+        .attribute("capacity")
+        .and_then(|it| bytes("capacity", property(package, it), unit).ok());
+    let Some(reference) = disk.attribute("fileRef") else {
+        let size = size.ok_or_else(|| unusable("has neither a file nor a capacity"))?;
+        vm.add_disk(slot, controller, None, Some(size));
+        return Ok(());
+    };
+    let file = package.files.iter().find(|file| file.attribute("id") == Some(reference));
+    if file.is_some_and(|file| file.attribute("chunkSize").is_some()) {
+        return Err(unusable("has a file that is split into chunks"));
+    }
+    let name = href(package, reference).ok_or_else(|| unusable("names an unknown file"))?;
+    vm.add_disk(slot, controller, Some(inside_package(name)?), size);
+    Ok(())
+}
+
+/// Replaces `${key}` with the default value of that property.
+fn property<'a>(package: &Package<'a>, text: &'a str) -> &'a str {
+    let Some(key) = text.strip_prefix("${").and_then(|it| it.strip_suffix('}')) else {
+        return text;
+    };
+    let properties = package.system.descendants("Property");
+    let found = properties.into_iter().find(|it| it.attribute("key") == Some(key));
+    found.and_then(|it| it.attribute("value")).unwrap_or(text)
+}
+
+fn href<'a>(package: &Package<'a>, id: &str) -> Option<&'a str> {
+    package.files.iter().find(|file| file.attribute("id") == Some(id))?.attribute("href")
+}
+
+/// Rejects a URL, and a path into another directory.
+fn inside_package(href: &str) -> Result<&str> {
+    let name = href.strip_prefix("./").unwrap_or(href);
+    if name.contains(['/', '\\']) || name.contains(char::is_control) || name == ".." {
+        let name = printable(name);
+        return Err(Error::new(format!(
+            "the descriptor names \"{name}\", which is outside its directory"
+        ))
+        .hint("put the file next to the descriptor, and name it there without a directory"));
+    }
+    Ok(name)
+}
+
+/// The bytes in a unit such as `byte * 2^20` or `MegaBytes`.
+fn unit(text: &str) -> Result<u64> {
+    let compact = text.to_ascii_lowercase().replace(' ', "");
+    let factor = match compact.as_str() {
+        "byte" | "bytes" => Some(1),
+        "kilobytes" | "kb" | "kib" => Some(1 << 10),
+        "megabytes" | "mb" | "mib" => Some(1 << 20),
+        "gigabytes" | "gb" | "gib" => Some(1 << 30),
+        other => other.strip_prefix("byte*").and_then(|power| {
+            let (base, exponent) = power.split_once('^').unwrap_or((power, "1"));
+            base.parse::<u64>().ok()?.checked_pow(exponent.parse().ok()?)
+        }),
+    };
+    let factor = factor.filter(|factor| *factor > 0);
+    factor.ok_or_else(|| Error::new(format!("\"{}\" is not a unit of size", printable(text))))
+}

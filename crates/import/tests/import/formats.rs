@@ -1,0 +1,177 @@
+//! What is kept of each format, and what is reported as changed.
+
+use novacron_import::{Bus, Options, read};
+
+use crate::{definition, mentions, summary};
+
+pub const VMX: &str = r#".encoding = "UTF-8"
+config.version = "8"
+displayName = "Shop |22DB|22"
+guestOS = "windows2019srv-64"
+memSize = "4096"
+numvcpus = "4"
+firmware = "efi"
+uefi.secureBoot.enabled = "TRUE"
+vtpm.present = "TRUE"
+scsi0.present = "TRUE"
+scsi0.virtualDev = "lsisas1068"
+scsi0:10.present = "TRUE"
+scsi0:10.fileName = "[store 1] db/log.vmdk"
+scsi0:2.present = "TRUE"
+scsi0:2.fileName = "C:\VMs\db.vmdk"
+scsi0:3.present = "FALSE"
+scsi0:3.fileName = "removed.vmdk"
+scsi1.present = "FALSE"
+scsi1:0.present = "TRUE"
+scsi1:0.fileName = "unreachable.vmdk"
+sata0:0.present = "TRUE"
+sata0:0.deviceType = "cdrom-image"
+sata0:0.fileName = "setup.iso"
+ethernet1.present = "TRUE"
+ethernet1.virtualDev = "vmxnet3"
+ethernet1.addressType = "static"
+ethernet1.address = "00:50:56:01:02:0A"
+ethernet1.generatedAddress = "00:0c:29:00:00:01"
+ethernet1.networkName = "LAN"
+sound.present = "TRUE"
+RemoteDisplay.vnc.password = "secret"
+bios.bootOrder = "cdrom,hdd"
+"#;
+
+pub const PROXMOX: &str = "#Caf%C3%A9 till
+name: till
+sockets: 2
+cores: 4
+vcpus: 6
+memory: current=3072
+ostype: l26
+scsihw: virtio-scsi-single
+scsi10: file=tank:vm-7-disk-2,size=1.5T
+scsi2: local:7/vm-7-disk-1.qcow2,size=32G
+sata0: /dev/disk/by-id/ata-X,size=1T
+ide2: local:7/vm-7-cloudinit.qcow2,media=cdrom
+net0: model=e1000,macaddr=BC:24:11:00:00:01,bridge=vmbr0,tag=20
+net1: virtio=BC:24:11:00:00:01,bridge=vmbr1
+boot: order=scsi2;net0
+cipassword: secret
+
+[before-upgrade]
+memory: 512
+scsi3: local:7/vm-7-disk-9.qcow2,size=1G
+";
+
+pub const LIBVIRT: &str = "<domain type='kvm'><name>a&amp;b</name>
+  <memory unit='GB'>2</memory><vcpu current='2'>8</vcpu>
+  <os firmware='efi'><type arch='x86_64' machine='pc-q35-8.2'>hvm</type>
+    <firmware><feature enabled='no' name='enrolled-keys'/>
+    <feature enabled='yes' name='secure-boot'/></firmware><loader secure='yes'/></os>
+  <devices>
+    <disk type='volume'><source pool='p' volume='data.qcow2'/><target dev='vdb'/></disk>
+    <disk type='block'><source dev='/dev/vg/os'/><target dev='sda' bus='scsi'/>
+      <boot order='1'/></disk>
+    <controller type='scsi' index='0' model='lsilogic'/>
+    <interface type='bridge'><mac address='52:54:00:AA:bb:01'/><source bridge='br0'/>
+      <model type='virtio'/></interface>
+    <tpm model='tpm-crb'/><hostdev type='pci'/>
+  </devices></domain>";
+
+pub const OVF: &str = r#"<?xml version="1.0"?>
+<o:Envelope xmlns:o="o" xmlns:r="r">
+  <o:References><o:File o:id="f" o:href="a b.vmdk"/></o:References>
+  <o:DiskSection>
+    <o:Disk o:diskId="data" o:capacity="${size}" o:capacityAllocationUnits="byte * 2^30"/>
+    <o:Disk o:diskId="os" o:fileRef="f" o:capacity="1048576"/>
+  </o:DiskSection>
+  <o:DeploymentOptionSection>
+    <o:Configuration o:id="small"/><o:Configuration o:id="large" o:default="true"/>
+  </o:DeploymentOptionSection>
+  <o:VirtualSystem o:id="app">
+    <o:ProductSection><o:Property o:key="size" o:value="3"/></o:ProductSection>
+    <o:VirtualHardwareSection>
+      <o:Item><r:InstanceID>1</r:InstanceID><r:ResourceType>3</r:ResourceType>
+        <r:VirtualQuantity>2</r:VirtualQuantity></o:Item>
+      <o:Item o:configuration="large"><r:InstanceID>1</r:InstanceID>
+        <r:VirtualQuantity>8</r:VirtualQuantity></o:Item>
+      <o:Item o:bound="max"><r:InstanceID>1</r:InstanceID><r:ResourceType>3</r:ResourceType>
+        <r:VirtualQuantity>64</r:VirtualQuantity></o:Item>
+      <o:Item><r:AllocationUnits>byte*2^30</r:AllocationUnits><r:InstanceID>2</r:InstanceID>
+        <r:ResourceType>4</r:ResourceType><r:VirtualQuantity>2</r:VirtualQuantity></o:Item>
+      <o:Item><r:InstanceID>3</r:InstanceID><r:ResourceType>6</r:ResourceType>
+        <r:ResourceSubType>VirtualSCSI</r:ResourceSubType></o:Item>
+      <o:Item><r:ElementName>OS</r:ElementName><r:HostResource>ovf:/disk/os</r:HostResource>
+        <r:Parent>3</r:Parent><r:ResourceType>17</r:ResourceType></o:Item>
+      <o:Item><r:ElementName>Data</r:ElementName><r:HostResource>ovf:/disk/data</r:HostResource>
+        <r:Parent>3</r:Parent><r:ResourceType>17</r:ResourceType></o:Item>
+      <o:Item><r:Address>00:50:56:00:00:01</r:Address><r:Connection>VM Network</r:Connection>
+        <r:ResourceSubType>VmxNet3</r:ResourceSubType><r:ResourceType>10</r:ResourceType></o:Item>
+    </o:VirtualHardwareSection>
+  </o:VirtualSystem>
+</o:Envelope>"#;
+
+#[test]
+fn a_vmx_keeps_present_devices_in_numeric_order() {
+    let vm = definition(VMX);
+    let expected = "Shop \"DB\": 4 CPUs, 4096 MiB, UefiSecure\nroot scsi0:2 Sata db.vmdk\n\
+                    disk1 scsi0:10 Sata log.vmdk\nE1000e 00:50:56:01:02:0a LAN";
+    assert_eq!(summary(&vm), expected);
+    assert!(vm.windows && vm.tpm);
+    assert_eq!(vm.boot, ["cdrom0", "root"]);
+    assert!(mentions(&vm, "scsi0:2", "lsisas1068 → SATA") && mentions(&vm, "sata0:0", "setup.iso"));
+    assert!(mentions(&vm, "sound", "") && mentions(&vm, "other settings", "remotedisplay"));
+}
+
+#[test]
+fn a_proxmox_configuration_is_read_without_its_snapshots() {
+    let vm = definition(PROXMOX);
+    let expected = "till: 6 CPUs, 3072 MiB, Bios\ndisk0 sata0 Sata ata-X\n\
+                    root scsi2 Virtio vm-7-disk-1.qcow2\ndisk2 scsi10 Virtio vm-7-disk-2\n\
+                    E1000e bc:24:11:00:00:01 vmbr0.20\nVirtio - vmbr1";
+    assert_eq!(summary(&vm), expected);
+    assert_eq!((vm.max_cpus, vm.disks[2].size), (Some(8), Some(3 << 39)));
+    assert_eq!((vm.notes.as_str(), vm.cdroms.len()), ("Café till", 0));
+    assert!(mentions(&vm, "snapshots", "before-upgrade") && mentions(&vm, "net1", "unique"));
+}
+
+#[test]
+fn windows_cannot_boot_from_virtio_blk_with_its_virtio_scsi_driver() {
+    let windows = PROXMOX.replace("l26", "win11");
+    assert!(definition(&windows).disks.iter().all(|disk| disk.bus == Bus::Sata));
+    let forced = read(&windows, &Options { bus: Some(Bus::Virtio), ..Options::default() }).unwrap();
+    assert!(forced.disks.iter().all(|disk| disk.bus == Bus::Virtio));
+}
+
+#[test]
+fn a_libvirt_domain_keeps_its_boot_disk_and_firmware() {
+    let vm = definition(LIBVIRT);
+    let expected = "a&b: 2 CPUs, 1908 MiB, Uefi\ndisk0 vdb Virtio data.qcow2\nroot sda Sata os\n\
+                    Virtio 52:54:00:aa:bb:01 br0";
+    assert_eq!(summary(&vm), expected);
+    assert_eq!((vm.max_cpus, vm.tpm, vm.boot.len()), (Some(8), true, 1));
+    assert!(mentions(&vm, "hostdev", "pci passthrough"));
+}
+
+#[test]
+fn an_ovf_descriptor_uses_its_default_configuration_and_the_order_of_its_items() {
+    let vm = definition(OVF);
+    let expected = "app: 8 CPUs, 2048 MiB, Bios\nroot OS Sata a b.vmdk\ndisk1 Data Sata empty\n\
+                    E1000e 00:50:56:00:00:01 VM Network";
+    assert_eq!(summary(&vm), expected);
+    assert_eq!(vm.disks[1].size, Some(3 << 30));
+    let small = Options { configuration: Some("small".to_owned()), ..Options::default() };
+    assert_eq!(read(OVF, &small).unwrap().cpus, 2);
+}
+
+#[test]
+fn line_endings_and_a_byte_order_mark_change_nothing() {
+    for text in [VMX, PROXMOX, LIBVIRT, OVF] {
+        let windows = format!("\u{feff}\r\n{}", text.replace('\n', "\r\n"));
+        assert_eq!(definition(&windows), definition(text));
+    }
+}
+
+#[test]
+fn the_values_of_unknown_settings_are_not_shown() {
+    for text in [VMX, PROXMOX] {
+        assert!(!format!("{:?}", definition(text)).contains("secret"));
+    }
+}
