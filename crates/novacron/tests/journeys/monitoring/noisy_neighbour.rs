@@ -1,0 +1,85 @@
+//! A noisy neighbour raises an alert that names it, and the evidence survives a restart.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::monitoring::receiver::{Receiver, cluster};
+use crate::support::cluster::read;
+use crate::support::daemon::{Daemon, TIMEOUT, eventually, list_dir, pid_of, run_on_host};
+
+const SETTINGS: &str = "[metrics]\ninterval = 1\n[alerts]\ninterval = 1\n";
+/// Uses a part of a CPU.
+const STEADY_LOAD: &str =
+    "while :; do i=0; while [ $i -lt 1000 ]; do i=$((i+1)); done; sleep 0.15; done";
+const FULL_LOAD: &str = "while :; do :; done";
+
+/// Puts a guest on the first CPU, with a priority above the machine's other work.
+fn confine(node: &Daemon, vm: &str, nice: &str) {
+    let pid = pid_of(&node.vm(vm)).to_string();
+    run_on_host("taskset", &["--all-tasks", "--cpu-list", "--pid", "0", &pid]);
+    let threads = list_dir(&Path::new("/proc").join(&pid).join("task"));
+    let threads = threads.iter().map(String::as_str);
+    run_on_host("renice", &["-n", nice, "-p"].into_iter().chain(threads).collect::<Vec<_>>());
+}
+
+fn run_in_background(node: &Daemon, vm: &str, script: &str) {
+    node.sh(vm, &format!("({script}) </dev/null >/dev/null 2>&1 &"));
+}
+
+/// The value of a query's first series; zero if there is none.
+fn value(node: &Daemon, query: &str) -> f64 {
+    let result = node.json(&["metrics", "query", query]);
+    result["series"][0]["points"][0]["value"].as_str().map_or(0.0, |text| text.parse().unwrap())
+}
+
+fn names_the_hog(alert: &Value) -> bool {
+    let summary = alert["annotations"]["summary"].as_str().unwrap();
+    alert["labels"]["vm"] == "db" && summary.contains("hog")
+}
+
+#[test]
+fn a_noisy_neighbour_is_named_in_a_webhook_and_stays_in_the_charts() {
+    let (dir, hook) = (tempfile::tempdir().unwrap(), Receiver::start());
+    let mut nodes = cluster(dir.path(), SETTINGS, &[("a", "voter"), ("w", "worker")]);
+    let client = Daemon::attach(nodes[0].data());
+    client.until(&["node", "list"], "both nodes", |list| list[1]["status"]["state"] == "ready");
+    client.run(&["node", "set", "w", "--zone", "far"]);
+    client.import_micro();
+    let timing = ["--group-wait", "0s", "--group-interval", "1s"];
+    client.run(&[&["alert-route", "create", "ops", "--webhook", &hook.url], &timing[..]].concat());
+    for vm in ["db", "hog"] {
+        client.run(&["launch", "micro", vm, "--cpus", "1", "--memory", "256MiB", "--zone", "far"]);
+    }
+    client.sh("hog", "true");
+    run_in_background(&client, "db", STEADY_LOAD);
+    confine(&client, "db", "-10");
+    confine(&client, "hog", "-20");
+
+    // The detector learns what is normal from about 130 samples.
+    let samples = || value(&client, "count_over_time(novacron_vm_cpus{vm=\"db\"}[1h])");
+    let loaded = samples();
+    for count in [70.0, 140.0] {
+        eventually("enough history", || {
+            std::thread::sleep(std::time::Duration::from_secs(2));
+            samples() >= loaded + count
+        });
+    }
+    let reports = || hook.alerts("anomaly", "firing").into_iter().filter(names_the_hog).count();
+    let earlier = reports();
+    run_in_background(&client, "hog", FULL_LOAD);
+    eventually("the webhook", || reports() > earlier);
+    client.run(&["stop", "hog", "--force", "--timeout", "0s"]);
+
+    let stopped = &read(&client, "/v1/system").1["time"];
+    let highest = "max_over_time(rate(novacron_vm_cpu_steal_seconds_total{vm=\"db\"}[4s])[1m:1s])";
+    let chart = || client.json(&["metrics", "query", highest, "--time", stopped.as_str().unwrap()]);
+    let before = chart()["series"].clone();
+    assert!(before[0]["points"][0]["value"].as_str().unwrap().parse::<f64>().unwrap() > 0.1);
+    nodes.iter_mut().for_each(Daemon::stop);
+    nodes.iter_mut().for_each(Daemon::up);
+    client.retry_until_success(TIMEOUT, &["metrics", "query", highest]);
+    eventually("the same chart", || chart()["series"] == before);
+    let (_, marks) = read(&client, "/v1/history/events?action=alert.fired");
+    assert!(marks.to_string().contains("hog"), "{marks}");
+}
