@@ -176,8 +176,8 @@ export const activateVersion = () => request<unknown>('POST', '/v1/cluster/activ
 export const rotateDataKey = () => request<unknown>('POST', '/v1/cluster/key/rotate', { body: {} })
 
 /** Starts the migrations that the scheduler proposes. */
-export async function applyBalance(): Promise<void> {
-  cacheTask(await request<Task>('POST', '/v1/cluster/balance', { body: {} }))
+export async function applyBalance(load: string): Promise<void> {
+  cacheTask(await request<Task>('POST', '/v1/cluster/balance', { body: { load } }))
 }
 
 async function nodeTask(node: Node, verb: string, body: object): Promise<void> {

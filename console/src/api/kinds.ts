@@ -7,9 +7,10 @@ const PLURALS: Record<KindName, string> = {
   repository: 'repositories', backup: 'backups', 'backup-key': 'backup-keys', 'backup-job': 'backup-jobs',
   'backup-policy': 'backup-policies', 'boot-test': 'boot-tests', 'dr-plan': 'dr-plans',
   alert: 'alerts', 'alert-rule': 'alert-rules', 'alert-route': 'alert-routes', silence: 'silences', dashboard: 'dashboards',
+  model: 'models',
   organization: 'organizations', role: 'roles', grant: 'grants', quota: 'quotas', provider: 'providers',
 }
-const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['node', 'pool', 'profile', 'device-class', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'repository', 'provider'])
+const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['model', 'node', 'pool', 'profile', 'device-class', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'repository', 'provider'])
 
 export const ALL_KINDS = Object.keys(PLURALS) as KindName[]
 

@@ -14,6 +14,7 @@ export type KindName =
   | 'vm' | 'volume' | 'image' | 'network' | 'snapshot' | 'group' | 'task' | 'node' | 'pool' | 'project' | 'token' | 'user'
   | 'repository' | 'backup' | 'backup-key' | 'backup-job' | 'backup-policy' | 'boot-test' | 'dr-plan'
   | 'alert' | 'alert-rule' | 'alert-route' | 'silence' | 'dashboard'
+  | 'model'
   | 'organization' | 'role' | 'grant' | 'quota' | 'provider' | 'profile' | 'device-class'
 
 /** An empty set of labels is left out. */
@@ -63,6 +64,7 @@ export type Network = Obj<Sent<S['NetworkSpec']>, Sent<S['NetworkStatus']>>
 export type GroupSpec = S['GroupSpec']
 export type Group = Obj<Sent<S['GroupSpec']>, Sent<S['GroupStatus']>>
 export type Project = Obj<Sent<S['ProjectSpec']>>
+export type Model = Obj<Sent<S['ModelSpec']>, Sent<S['ModelStatus']>>
 export type Profile = Obj<Sent<S['ProfileSpec']>, Sent<S['ProfileStatus']>>
 export type DeviceClass = Obj<Sent<S['DeviceClassSpec']>, Sent<S['DeviceClassStatus']>>
 export type Pool = Obj<Sent<S['PoolSpec']>, Sent<S['PoolStatus']>>
@@ -169,6 +171,7 @@ export interface Kinds {
   dashboard: Dashboard
   node: Node
   pool: Pool
+  model: Model
   profile: Profile
   'device-class': DeviceClass
   project: Project

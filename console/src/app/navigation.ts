@@ -2,6 +2,7 @@
 import {
   Activity, Archive, Boxes, CircleGauge, Cpu, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, Zap, type LucideIcon,
   Bell, ChartLine,
+  TrendingUp,
 } from 'lucide-react'
 
 export interface NavPage {
@@ -72,9 +73,16 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
       ]),
       tabs('Alerts', Bell, [
         { to: `${base}/alerts`, label: 'Alerts' },
+        { to: `${base}/anomalies`, label: 'Anomalies', keywords: 'noisy neighbour cause' },
         { to: `${base}/alert-rules`, label: 'Alert rules' },
         { to: `${base}/alert-routes`, label: 'Alert routes', keywords: 'webhook slack e-mail alertmanager notifications' },
         { to: `${base}/silences`, label: 'Silences', keywords: 'mute' },
+      ]),
+      tabs('Forecasts', TrendingUp, [
+        { to: `${base}/forecasts`, label: 'Forecasts', keywords: 'prediction' },
+        { to: `${base}/right-sizing`, label: 'Right-sizing', keywords: 'recommendations idle workload class' },
+        { to: '/capacity', label: 'Capacity planning', system: true, keywords: 'run out growth' },
+        { to: '/models', label: 'Models', system: true, keywords: 'machine learning training' },
       ]),
       tabs('Activity', Activity, [
         { to: `${base}/tasks`, label: 'Tasks', key: 't', keywords: 'jobs' },

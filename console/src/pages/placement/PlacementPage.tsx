@@ -1,42 +1,53 @@
 // Cluster imbalance and the proposed migrations, which run only when the user applies them.
 import { useQuery } from '@tanstack/react-query'
+import { useSearch } from '@tanstack/react-router'
 import { useState } from 'react'
 import { applyBalance } from '../../api/actions'
 import { request } from '../../api/client'
 import type { Balance } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
+import { SelectField } from '../../components/Field'
 import { notifyError } from '../../components/notices'
 import { Loaded, Page, Panel } from '../../components/Page'
 import { sentence } from '../../components/Problem'
+import { readListSearch, useListState } from '../../components/table/listState'
 import { Moves } from './Moves'
+import { LOADS, Rebalancer } from './Rebalancer'
 
 /** The watch stream does not cover this result, so the page polls. */
 const POLL_MS = 10_000
 
 export function PlacementPage() {
+  const search: Partial<Record<string, string>> = readListSearch(useSearch({ strict: false }))
+  const { set } = useListState()
+  const load = LOADS.find(({ value }) => value === search.load)?.value ?? 'allocated'
   const query = useQuery({
-    queryKey: ['balance'],
-    queryFn: ({ signal }) => request<Balance>('GET', '/v1/cluster/balance', { signal }),
-    refetchInterval: POLL_MS,
+    queryKey: ['balance', load],
+    queryFn: ({ signal }) => request<Balance>('GET', `/v1/cluster/balance?load=${load}`, { signal }),
+    refetchInterval: load !== 'forecast' && POLL_MS,
   })
   return (
     <Page title="Scheduler">
-      <Loaded query={query}>{(balance) => <Proposal balance={balance} />}</Loaded>
+      <div className="mb-4 w-64">
+        <SelectField label="Load" value={load} options={LOADS} onChange={(event) => set({ load: event.target.value })} />
+      </div>
+      <Loaded query={query}>{(balance) => <Proposal balance={balance} load={load} />}</Loaded>
+      <Rebalancer />
     </Page>
   )
 }
 
-function Proposal({ balance }: { balance: Balance }) {
+function Proposal({ balance, load }: { balance: Balance; load: string }) {
   const [busy, setBusy] = useState(false)
   const apply = () => {
     setBusy(true)
-    applyBalance()
+    applyBalance(load)
       .catch((error: unknown) => notifyError('Cannot balance the nodes', error))
       .finally(() => setBusy(false))
   }
   return (
     <Panel title={sentence(balance.summary)}>
-      <p className="mb-3 text-dim">Imbalance is the average difference between nodes in the share of CPUs or memory that is allocated.</p>
+      <p className="mb-3 text-dim">Imbalance is the average difference between nodes in the share of CPUs or memory that is {load === 'allocated' ? 'allocated' : 'used'}.</p>
       {balance.moves.length > 0 && (
         <>
           <Moves moves={balance.moves} label="Proposed migrations" />
@@ -45,7 +56,7 @@ function Proposal({ balance }: { balance: Balance }) {
           </button>
         </>
       )}
-      <CommandLine text={`novacron cluster balance${balance.moves.length > 0 ? ' --apply' : ''}`} />
+      <CommandLine text={`novacron cluster balance${load === 'allocated' ? '' : ` --load ${load}`}${balance.moves.length > 0 ? ' --apply' : ''}`} />
     </Panel>
   )
 }
