@@ -20,6 +20,7 @@ mod owasp;
 mod paging;
 mod permissions;
 mod placement;
+mod predictions;
 mod quotas;
 mod rate_limits;
 mod resource_metrics;

@@ -22,6 +22,7 @@ mod hardware;
 mod health;
 mod host_devices;
 mod hotplug;
+mod learned_models;
 mod load_balancers;
 mod maintenance;
 mod managed_networks;
