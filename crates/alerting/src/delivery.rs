@@ -123,7 +123,7 @@ async fn send_due(alerting: &Alerting, route: &Object<AlertRoute>) -> Result<()>
     result
 }
 
-async fn send(
+pub(crate) async fn send(
     alerting: &Alerting,
     route: &Object<AlertRoute>,
     notification: &Notification,

@@ -9,6 +9,7 @@ mod evaluation;
 pub mod guard;
 mod http;
 mod message;
+mod quorum_loss;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ use novacron_model::{Keyring, Result, Time};
 use novacron_store::{CommitError, Snapshot, Store, Txn};
 
 use guard::Guard;
+pub use quorum_loss::QuorumReporter;
 
 /// Attempts to commit a plan whose preconditions fail.
 const ATTEMPTS: usize = 4;

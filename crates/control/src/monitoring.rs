@@ -14,6 +14,7 @@ pub mod evaluate;
 mod finding;
 pub mod notify;
 mod predictions;
+pub mod quorum_loss;
 pub mod route;
 mod rule;
 pub mod silence;

@@ -39,6 +39,7 @@ pub enum Check {
 pub const ALL: &[BuiltIn] = &[
     checks::NODE_DOWN,
     checks::QUORUM_AT_RISK,
+    super::quorum_loss::RULE,
     checks::POOL_FILLING,
     predictions::CAPACITY_RUNNING_OUT,
     checks::CERTIFICATE_EXPIRY,

@@ -167,7 +167,7 @@ fn wanted_alerts(rule: &Object<AlertRule>, findings: &[Finding]) -> BTreeMap<Ide
     wanted
 }
 
-fn spec_of(rule: &Object<AlertRule>, finding: &Finding) -> AlertSpec {
+pub(super) fn spec_of(rule: &Object<AlertRule>, finding: &Finding) -> AlertSpec {
     let own = finding.labels.iter().filter(|(name, _)| validate::is_label_name(name));
     let mut labels: BTreeMap<String, String> = own
         .take(LABELS_MAX)

@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_alerting::guard::Guard;
-use novacron_alerting::{AlertSource, Alerting, Finding, Sources};
+use novacron_alerting::{AlertSource, Alerting, Finding, QuorumReporter, Sources};
 use novacron_api::Cluster;
 use novacron_cluster::ReplicaClusterApi;
 use novacron_cluster::route::Route;
 use novacron_cluster::service::{NodeService, OnFailure};
 use novacron_model::Result;
 use novacron_raft::RaftStore;
+use novacron_trace::recorder;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::{Node, Role};
@@ -24,6 +25,7 @@ use hosts::{HostDirectory, LocalHost};
 
 /// The time limit for one notification.
 const SEND_TIMEOUT: Duration = Duration::from_secs(15);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct AlertService {
     host: Arc<LocalHost>,
@@ -84,7 +86,11 @@ impl NodeService for AlertService {
 
     async fn run(&self, stop: CancellationToken) -> Result<()> {
         if let Some((store, alerting)) = &self.replica {
-            stop.run_until_cancelled(Box::pin(run_while_leading(store, alerting))).await;
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = Box::pin(run_while_leading(store, alerting)) => {}
+                () = Box::pin(watch_quorum(store, alerting)) => {}
+            }
         }
         Ok(())
     }
@@ -109,6 +115,16 @@ async fn run_while_leading(store: &RaftStore, alerting: &Alerting) {
                 }
             }
         }
+    }
+}
+
+async fn watch_quorum(store: &RaftStore, alerting: &Alerting) {
+    let mut reporter = QuorumReporter::default();
+    loop {
+        tokio::time::sleep(alerting.interval).await;
+        // A leader that is cut off still regards itself as the leader, but cannot confirm a read.
+        let has_quorum = tokio::time::timeout(QUORUM_TIMEOUT, store.catch_up()).await;
+        reporter.report(alerting, recorder::node(), has_quorum.unwrap_or(false)).await;
     }
 }
 

@@ -50,6 +50,13 @@ fn alerts_survive_the_failure_of_the_leader() {
     assert_eq!(hook.alerts("always", "firing").len(), 1);
     client.run(&["alert-rule", "set", "always", "--disabled"]);
     assert_eq!(hook.wait_for("always", "resolved")["startsAt"], before["startsAt"]);
+
+    client.run(&["alert-rule", "set", "quorum-lost", "--for", "1s"]);
+    failing.kill();
+    nodes[1].kill();
+    let lost = hook.wait_for("quorum-lost", "firing");
+    failing.spawn();
+    assert_eq!(hook.wait_for("quorum-lost", "resolved")["labels"], lost["labels"]);
 }
 
 struct Alertmanager(Child);
