@@ -6,6 +6,7 @@
 mod accept;
 mod backend;
 mod connection;
+pub(crate) mod datagram;
 mod health;
 mod http;
 mod limits;

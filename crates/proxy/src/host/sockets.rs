@@ -47,7 +47,9 @@ fn bind(id: SocketId, floating: bool, shared: bool) -> io::Result<Socket> {
     socket.set_reuse_port(shared)?;
     socket.set_freebind_v4(floating)?;
     socket.bind(&id.address.into())?;
-    if !id.udp {
+    if id.udp {
+        crate::server::datagram::report_local_addresses(&socket, id.address.is_ipv4())?;
+    } else {
         // Accepted sockets inherit it.
         socket.set_tcp_nodelay(true)?;
         socket.listen(BACKLOG)?;

@@ -142,7 +142,7 @@ async fn start(connection: &Rc<Connection>, mut socket: TcpStream) -> io::Result
         Rewind { unread, inner: ClientStream { transport, connection, is_http1: false } }
     };
     if protocol != ListenerProtocol::Tcp && unread.is_empty() {
-        socket.readable().await?;
+        socket.peek(&mut [0]).await?;
     }
     connection.begin_headers();
     let (mut client, server_name) = match protocol {

@@ -117,7 +117,7 @@ impl Connection {
     pub fn count_cancellation(&self) {
         self.cancelled.set(self.cancelled.get().saturating_add(1));
         if self.cancelled.get() > CANCEL_BURST {
-            self.reject(Violation::RapidReset);
+            self.reject(Violation::Http2Flood);
         }
     }
 

@@ -98,7 +98,7 @@ pub(super) async fn serve_http1(mut client: Client) -> Option<Client> {
     let (session, connection) = (service.0.clone(), client.inner.connection.clone());
     client.inner.is_http1 = true;
     let mut builder = http1::Builder::new();
-    builder.max_buf_size(HEAD_MAX as usize).writev(false);
+    builder.max_buf_size(HEAD_MAX as usize).writev(false).half_close(true);
     let mut served = builder.serve_connection(TokioIo::new(client), service);
     let ended = poll_fn(|context| {
         register_waker(&connection, context);
@@ -165,11 +165,11 @@ pub(super) async fn serve_http2(client: Client) {
         served.as_mut().poll(context)
     })
     .await;
-    // `h2` ends floods of resets and CONTINUATION frames itself, and `hyper` hides its error type.
-    let cause = result.err().and_then(|error| Some(std::error::Error::source(&error)?.to_string()));
-    match cause {
-        Some(cause) if !cause.starts_with("connection error detected") => {}
-        Some(cause) if cause.contains("resets") => connection.strike(Violation::RapidReset),
+    // `h2` itself ends floods of resets and of CONTINUATION frames.
+    let cause = result.as_ref().err().and_then(std::error::Error::source);
+    let cause = cause.and_then(|cause| cause.downcast_ref::<h2::Error>());
+    match cause.filter(|cause| cause.is_library()).and_then(h2::Error::reason) {
+        Some(h2::Reason::ENHANCE_YOUR_CALM) => connection.strike(Violation::Http2Flood),
         Some(_) => connection.strike(Violation::Malformed),
         None => {}
     }

@@ -31,7 +31,7 @@ pub(super) enum Violation {
     SlowHeaders,
     SlowBody,
     SlowRead,
-    RapidReset,
+    Http2Flood,
     Malformed,
 }
 
@@ -45,7 +45,7 @@ impl Violation {
             Self::SlowHeaders => "slow_headers",
             Self::SlowBody => "slow_body",
             Self::SlowRead => "slow_read",
-            Self::RapidReset => "rapid_reset",
+            Self::Http2Flood => "http2_flood",
             Self::Malformed => "malformed",
         }
     }
@@ -216,8 +216,8 @@ impl Limiter {
             Violation::Connections | Violation::ConnectionRate | Violation::RequestRate => {
                 (1, LIMIT_STRIKE_INTERVAL)
             }
-            // Each stands for hundreds of cancelled requests.
-            Violation::RapidReset => (10, 0),
+            // Each stands for many frames.
+            Violation::Http2Flood => (10, 0),
             _ => (1, 0),
         };
         let is_repeat = usage.strikes.get() > 0 && now < usage.last_strike.get() + interval;

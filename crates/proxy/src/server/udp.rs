@@ -1,6 +1,6 @@
 //! UDP listeners. Each client address and port has a session with its own socket to one target.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
@@ -16,6 +16,7 @@ use super::Server;
 use super::accept::{Listener, canonical, connection_limit, descriptor_limit};
 use super::backend::Choice;
 use super::connection::{Connection, Connections, Phase, Registration};
+use super::datagram::{self, LocalAddress};
 use super::limits::Violation;
 use super::target::{Lease, Target};
 use super::tunnel::SessionLog;
@@ -38,6 +39,8 @@ struct Session {
     lease: Lease,
     /// The target's mode when it was chosen.
     mode: TargetMode,
+    /// Where the client's last datagram has arrived.
+    local: Cell<Option<LocalAddress>>,
 }
 
 impl Session {
@@ -58,7 +61,9 @@ pub(super) async fn run(
     let shared = Rc::new(Shared { socket, sessions: RefCell::default(), buffer });
     let (mut buffer, descriptors) = (vec![0; DATAGRAM_MAX], descriptor_limit());
     loop {
-        let Ok((length, peer)) = shared.socket.recv_from(&mut buffer).await else { continue };
+        let receive = || datagram::receive(&shared.socket, &mut buffer);
+        let received = shared.socket.async_io(Interest::READABLE, receive).await;
+        let Ok((length, peer, local)) = received else { continue };
         server.statistics.update(|counters| counters.received_bytes += length as u64);
         let known = shared.sessions.borrow().get(&peer).filter(|it| !it.is_stale()).cloned();
         let session = known.or_else(|| open(&server, &listener, &shared, peer, descriptors));
@@ -66,6 +71,7 @@ pub(super) async fn run(
         let permit = session.connection.permit.borrow();
         if permit.as_ref().is_some_and(|it| server.limiter.admit_request(None, it, server.now())) {
             session.connection.enter(Phase::Udp);
+            session.local.set(Some(local));
             // A datagram that does not fit in the socket's buffer is lost, as on any other hop.
             let _ = SockRef::from(&session.socket).send(&buffer[..length]);
         } else {
@@ -92,7 +98,13 @@ fn open(
     let lease = listener.backend.borrow().choose(&choice, now).ok()?;
     let (socket, mode) = (connect(&lease.0).ok()?, lease.0.mode.get());
     Connections::spawn(server, listener, (client, Some(permit), socket.as_raw_fd()), |it| {
-        let session = Rc::new(Session { connection: it.0.clone(), socket, lease, mode });
+        let session = Rc::new(Session {
+            connection: it.0.clone(),
+            socket,
+            lease,
+            mode,
+            local: Cell::default(),
+        });
         shared.sessions.borrow_mut().insert(peer, session.clone());
         relay_responses(Entry { shared: Rc::downgrade(shared), peer, session, _listed: it })
     });
@@ -150,7 +162,8 @@ async fn relay_responses(entry: Entry) {
         let Ok(length) = socket.try_recv(&mut buffer) else { continue };
         lease.0.failures.set(0);
         connection.enter(Phase::Udp);
-        if SockRef::from(&shared.socket).send_to(&buffer[..length], &entry.peer.into()).is_ok() {
+        let Some(local) = entry.session.local.get() else { continue };
+        if datagram::send(&shared.socket, &buffer[..length], entry.peer, &local).is_ok() {
             log.sent_bytes += length as u64;
             connection.server.statistics.update(|counters| counters.sent_bytes += length as u64);
         }

@@ -3,13 +3,14 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::body::RequestBody;
@@ -24,10 +25,48 @@ const IDLE_MAX: usize = 1024;
 pub(in crate::server) type Http2 = http2::SendRequest<RequestBody>;
 pub(in crate::server) type SendError = TrySendError<Request<RequestBody>>;
 
+/// A socket whose failed writes never complete. A target may respond and close before it has read
+/// the whole request; the read side then delivers that response, or the error.
+struct TargetStream(TcpStream);
+
+impl AsyncRead for TargetStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for TargetStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset};
+        match Pin::new(&mut self.0).poll_write(context, bytes) {
+            Poll::Ready(Err(error)) if matches!(error.kind(), BrokenPipe | ConnectionReset) => {
+                Poll::Pending
+            }
+            result => result,
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
+
 /// An HTTP/1 connection. It has no task of its own: the request that uses it drives it.
 pub(in crate::server) struct Http1 {
     sender: http1::SendRequest<RequestBody>,
-    connection: Option<http1::Connection<TokioIo<TcpStream>, RequestBody>>,
+    connection: Option<http1::Connection<TokioIo<TargetStream>, RequestBody>>,
     /// The socket, once HTTP has ended on it.
     released: Option<Rewind<TcpStream>>,
     /// It belongs to one client, because it began with a PROXY protocol header.
@@ -38,7 +77,7 @@ impl Http1 {
     pub async fn handshake(stream: TcpStream) -> io::Result<Box<Self>> {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(HEAD_MAX as usize).writev(false);
-        let handshake = builder.handshake(TokioIo::new(stream));
+        let handshake = builder.handshake(TokioIo::new(TargetStream(stream)));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         Ok(Box::new(Self {
             sender,
@@ -58,7 +97,7 @@ impl Http1 {
                 .filter(|_| result.is_ok())
                 .map(http1::Connection::into_parts);
             self.released =
-                parts.map(|it| Rewind { unread: it.read_buf, inner: it.io.into_inner() });
+                parts.map(|it| Rewind { unread: it.read_buf, inner: it.io.into_inner().0 });
         }
     }
 

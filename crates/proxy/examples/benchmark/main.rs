@@ -1,0 +1,85 @@
+//! Compares the proxy with `haproxy`, each on one core, and prints a Markdown table.
+//!
+//! It needs root, `haproxy`, `nginx`, `wrk` and `h2load`. Everything runs in a network namespace of
+//! its own, which has only a loopback interface. The arguments select parts: `http1`, `http2`,
+//! `tcp`, `memory` and `floods`; all by default.
+
+mod floods;
+mod measure;
+mod peers;
+
+use std::process::Command;
+
+use peers::{Kind, Testbed};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// Each measurement alternates between the two proxies this often.
+const ROUNDS: usize = 5;
+
+fn main() -> Result<()> {
+    let parts: Vec<String> = std::env::args().skip(1).collect();
+    if parts == ["proxy"] {
+        // SAFETY: it takes no pointer, and touches only free memory.
+        let trim = || unsafe { libmimalloc_sys::mi_collect(true) };
+        return Ok(novacron_proxy::host::process::run(65_534, trim)?);
+    }
+    // SAFETY: the call takes only flags, and this flag does not affect descriptors.
+    if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {
+        return Err("the benchmark needs root, to create its network namespace".into());
+    }
+    output(Command::new("ip").args(["link", "set", "lo", "up"]))?;
+    let testbed = Testbed::start()?;
+    let is_selected = |part: &str| parts.is_empty() || parts.iter().any(|it| it == part);
+    println!("| Measurement | NovaCron | HAProxy | Ratio |\n|---|---|---|---|");
+    for (part, names, measure) in measure::THROUGHPUT {
+        if is_selected(part) {
+            compare(names, ROUNDS, |kind| measure(&testbed.proxy(kind, 19_000)?))?;
+        }
+    }
+    for count in [1000, 10_000].into_iter().filter(|_| is_selected("memory")) {
+        let name = format!("Memory per idle connection at {count}, bytes");
+        compare(&[&name], 1, |kind| measure::idle_memory(&testbed.proxy(kind, 19_000)?, count))?;
+    }
+    for flood in floods::ALL.iter().filter(|_| is_selected("floods")) {
+        let name = format!("Legitimate requests that succeed under {}, %", flood.name);
+        compare(&[&name], 1, |kind| {
+            let _proxy = testbed.proxy(kind, floods::CONNECTION_LIMIT)?;
+            Ok(vec![floods::success_rate(flood)?])
+        })?;
+    }
+    Ok(())
+}
+
+/// Prints the median of each of the figures that `measure` returns.
+fn compare(
+    names: &[&str],
+    rounds: usize,
+    measure: impl Fn(Kind) -> Result<Vec<f64>>,
+) -> Result<()> {
+    let mut samples = [Vec::new(), Vec::new()];
+    for _ in 0..rounds {
+        samples[0].push(measure(Kind::NovaCron)?);
+        samples[1].push(measure(Kind::HaProxy)?);
+    }
+    for (index, name) in names.iter().enumerate() {
+        let [own, peer] = samples.each_ref().map(|runs| {
+            let mut values: Vec<f64> = runs.iter().map(|run| run[index]).collect();
+            values.sort_by(f64::total_cmp);
+            values[values.len() / 2]
+        });
+        println!("| {name} | {own:.1} | {peer:.1} | {:.2} |", own / peer);
+    }
+    Ok(())
+}
+
+fn output(command: &mut Command) -> Result<String> {
+    let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)).into());
+    }
+    Ok(String::from_utf8(output.stdout)?)
+}

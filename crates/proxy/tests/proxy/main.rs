@@ -1,0 +1,12 @@
+//! A real proxy on loopback, with test servers as its targets.
+
+#![expect(clippy::unwrap_used, reason = "a fixture that cannot be built fails the test")]
+
+mod client;
+mod fixture;
+mod host;
+mod http;
+mod lifecycle;
+mod protection;
+mod target;
+mod transport;
