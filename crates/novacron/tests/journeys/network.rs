@@ -1,5 +1,6 @@
 //! Managed networks, bridges and port forwards.
 
+mod balancer;
 pub mod bridges;
 pub mod fixture;
 pub mod isolation;

@@ -123,15 +123,24 @@ impl Testbed {
             "certificates": [{"chain": self.certificate[0], "key": self.certificate[1]}],
             "backends": [{
                 "name": "web", "protocol": "http", "algorithm": "round_robin", "slow_start": 0,
-                "health": {"kind": "http", "path": "/", "interval": 2, "timeout": 2, "rise": 2, "fall": 3},
-                "proxy_protocol": "none", "retries": 2, "connect_timeout": 5, "response_timeout": 60,
+                "health": {
+                    "kind": "http", "path": "/", "interval": 2, "timeout": 2, "rise": 2, "fall": 3,
+                },
+                "proxy_protocol": "none", "retries": 2, "connect_timeout": 5,
+                "response_timeout": 60,
                 "max_active": 0, "eject_after": 5, "eject_for": 10,
-                "targets": [{"id": "a", "key": "a", "name": "a", "weight": 1, "mode": "active", "endpoint": endpoint}],
+                "targets": [{
+                    "id": "a", "key": "a", "name": "a", "weight": 1, "mode": "active",
+                    "endpoint": endpoint,
+                }],
             }],
             "protection": {
-                "connections": connections, "connections_per_prefix": 8000, "connections_per_address": 2000,
-                "connection_rate": 50_000, "connection_rate_per_prefix": 4000, "connection_rate_per_address": 1000,
-                "request_rate": 200_000, "request_rate_per_prefix": 20_000, "request_rate_per_address": 5000,
+                "connections": connections, "connections_per_prefix": 8000,
+                "connections_per_address": 2000,
+                "connection_rate": 50_000, "connection_rate_per_prefix": 4000,
+                "connection_rate_per_address": 1000,
+                "request_rate": 200_000, "request_rate_per_prefix": 20_000,
+                "request_rate_per_address": 5000,
                 "header_timeout": 10, "idle_timeout": 60, "tunnel_timeout": 3600,
                 "min_transfer_rate": 256, "ban_after": 200, "ban_for": 300,
             },
@@ -152,10 +161,12 @@ impl Testbed {
              timeout http-request 10s\n timeout http-keep-alive 60s\n retries 2\n\
              frontend web\n bind 127.0.0.1:{HTTP}\n\
              bind 127.0.0.1:{HTTPS} ssl crt {}/both.pem alpn h2,http/1.1\n\
-             stick-table type ip size 64k expire 10s store conn_cur,conn_rate(1s),http_req_rate(1s)\n\
+             stick-table type ip size 64k expire 10s \
+             store conn_cur,conn_rate(1s),http_req_rate(1s)\n\
              tcp-request connection accept if {{ src 127.0.0.1 }}\n\
              tcp-request connection track-sc0 src\n\
-             tcp-request connection reject if {{ sc0_conn_cur gt 2000 }} || {{ sc0_conn_rate gt 1000 }}\n\
+             tcp-request connection reject if {{ sc0_conn_cur gt 2000 }} \
+             || {{ sc0_conn_rate gt 1000 }}\n\
              http-request deny deny_status 429 if {{ sc0_http_req_rate gt 5000 }}\n\
              option forwardfor\n http-request set-header x-forwarded-proto http\n\
              default_backend web\n\

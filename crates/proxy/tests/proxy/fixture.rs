@@ -51,11 +51,15 @@ pub fn backend(name: &str, protocol: &str, targets: &[SocketAddr]) -> Value {
     let target = |(index, address): (usize, &SocketAddr)| {
         let id = format!("{name}{index}");
         let endpoint = json!({"address": address, "check_port": address.port()});
-        json!({"id": id, "key": id, "name": id, "weight": 1, "mode": "active", "endpoint": endpoint})
+        json!({
+            "id": id, "key": id, "name": id, "weight": 1, "mode": "active", "endpoint": endpoint,
+        })
     };
     json!({
         "name": name, "protocol": protocol, "algorithm": "round_robin", "slow_start": 0,
-        "health": {"kind": "none", "path": "/health", "interval": 1, "timeout": 30, "rise": 1, "fall": 1},
+        "health": {
+            "kind": "none", "path": "/health", "interval": 1, "timeout": 30, "rise": 1, "fall": 1,
+        },
         "proxy_protocol": "none", "retries": 2, "connect_timeout": 30, "response_timeout": 60,
         "max_active": 0, "eject_after": 0, "eject_for": 600,
         "targets": targets.iter().enumerate().map(target).collect::<Vec<_>>(),
@@ -82,7 +86,8 @@ impl Proxy {
         };
         let mut config = json!({
             "address": address.ip(), "listeners": [{"protocol": protocol, "port": address.port()}],
-            "backends": [backend("t", speaks, targets)], "protection": protection, "access_log": true,
+            "backends": [backend("t", speaks, targets)], "protection": protection,
+            "access_log": true,
         });
         change(&mut config);
         let mut proxy = Self { instance: instance.unwrap(), config, address, directory };

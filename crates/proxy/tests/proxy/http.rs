@@ -47,9 +47,9 @@ async fn large_bodies_arrive_intact_in_both_directions() {
 async fn forwarded_headers_cannot_be_forged_or_removed() {
     let target = Target::start("a").await;
     let proxy = Proxy::start("http", &[target.address], |_| {}).await;
-    let forged = "x-forwarded-for: 192.0.2.1\r\nx_forwarded_for: 192.0.2.1\r\nx-real-ip: 192.0.2.1\r\n\
-                  forwarded: for=192.0.2.1\r\nconnection: x-forwarded-for, host, hop\r\nhop: 192.0.2.1\r\n\
-                  upgrade: h2c\r\n";
+    let forged = "x-forwarded-for: 192.0.2.1\r\nx_forwarded_for: 192.0.2.1\r\n\
+                  x-real-ip: 192.0.2.1\r\nforwarded: for=192.0.2.1\r\n\
+                  connection: x-forwarded-for, host, hop\r\nhop: 192.0.2.1\r\nupgrade: h2c\r\n";
     let response = get(proxy.address, "/", forged).await;
     assert!(!response.contains("192.0.2.1") && !response.contains("h2c"), "{response}");
     for header in ["x-forwarded-for: 127.0.0.1\n", "x-forwarded-proto: http\n", "host: a.test\n"] {

@@ -86,7 +86,8 @@ async fn ambiguous_framing_never_reaches_a_target_as_a_second_request() {
     let (proxy, target) = protected(&json!({})).await;
     let post = |headers: &str, body: &str| {
         format!(
-            "POST / HTTP/1.1\r\nhost: a\r\n{headers}\r\n\r\n{body}GET /smuggled HTTP/1.1\r\nhost: a\r\n\r\n"
+            "POST / HTTP/1.1\r\nhost: a\r\n{headers}\r\n\r\n{body}\
+             GET /smuggled HTTP/1.1\r\nhost: a\r\n\r\n"
         )
     };
     for headers in [

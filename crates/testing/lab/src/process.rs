@@ -55,7 +55,7 @@ pub fn signal(pid: u32, signal: Signal) -> Result<()> {
 }
 
 /// Kills the guests, fencing watchdogs and network processes whose command line contains this
-/// directory.
+/// directory, and the proxies that run from it.
 pub fn kill_guests(data: &Path) {
     let data = data.to_string_lossy();
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -64,7 +64,9 @@ pub fn kill_guests(data: &Path) {
         let line = command_line(&name);
         let is_guests = line.starts_with("qemu-system") || line.contains("\0keeper\0");
         let is_network = line.ends_with("/namespace-holder\0") || line.starts_with("dnsmasq\0");
-        if (is_guests || is_network) && line.contains(&*data) {
+        let is_proxy = line.starts_with("novacron-proxy\0")
+            && fs::read_link(entry.path().join("cwd")).is_ok_and(|cwd| cwd.starts_with(&*data));
+        if is_proxy || (is_guests || is_network) && line.contains(&*data) {
             // The process may have exited already.
             let _ = signal(pid, Signal::KILL);
         }
