@@ -23,6 +23,7 @@ mod metrics;
 mod migration;
 mod placement;
 mod plain_qemu;
+mod proxy;
 mod qmp;
 mod raft;
 mod report;
@@ -104,6 +105,9 @@ pub fn run(args: &Args) -> Result<()> {
     }
     if wanted("failover") {
         failover::measure(&mut report)?;
+    }
+    if wanted("proxy") {
+        proxy::measure(&mut report)?;
     }
     if wanted("tenants") {
         tenants::measure(&mut report)?;

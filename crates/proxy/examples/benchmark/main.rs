@@ -1,4 +1,4 @@
-//! Compares the proxy with `haproxy`, each on one core, and prints a Markdown table.
+//! Compares the proxy with `haproxy`, one core each, and prints one JSON line per figure.
 //!
 //! It needs root, `haproxy`, `nginx`, `wrk` and `h2load`. Everything runs in a network namespace of
 //! its own, which has only a loopback interface. The arguments select parts: `http1`, `http2`,
@@ -34,7 +34,6 @@ fn main() -> Result<()> {
     output(Command::new("ip").args(["link", "set", "lo", "up"]))?;
     let testbed = Testbed::start()?;
     let is_selected = |part: &str| parts.is_empty() || parts.iter().any(|it| it == part);
-    println!("| Measurement | NovaCron | HAProxy | Ratio |\n|---|---|---|---|");
     for (part, names, measure) in measure::THROUGHPUT {
         if is_selected(part) {
             compare(names, ROUNDS, |kind| measure(&testbed.proxy(kind, 19_000)?))?;
@@ -71,7 +70,7 @@ fn compare(
             values.sort_by(f64::total_cmp);
             values[values.len() / 2]
         });
-        println!("| {name} | {own:.1} | {peer:.1} | {:.2} |", own / peer);
+        println!("{}", serde_json::json!({"name": name, "novacron": own, "haproxy": peer}));
     }
     Ok(())
 }

@@ -1,0 +1,38 @@
+//! The load balancer against `haproxy`, measured by an example of the `proxy` crate.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use serde::Deserialize;
+
+use super::report::Report;
+use crate::tidy::root;
+
+#[derive(Deserialize)]
+struct Figure {
+    name: String,
+    novacron: f64,
+    haproxy: f64,
+}
+
+pub fn measure(report: &mut Report) -> Result<()> {
+    let cargo = Command::new(env!("CARGO"))
+        .args(["run", "--quiet", "--release", "--package", "novacron-proxy"])
+        .args(["--example", "benchmark"])
+        .current_dir(root())
+        .output()?;
+    ensure!(cargo.status.success(), "proxy: {}", String::from_utf8_lossy(&cargo.stderr));
+    for line in String::from_utf8(cargo.stdout)?.lines() {
+        let Figure { name, novacron, haproxy } = serde_json::from_str(line)?;
+        let details = format!("{novacron:.1}; HAProxy {haproxy:.1}");
+        let (what, ratio) = (format!("load balancer vs. HAProxy: {name}"), novacron / haproxy);
+        if name.ends_with('%') {
+            report.at_least(&what, novacron, haproxy.max(99.0), "%", &details);
+        } else if name.ends_with("/s") {
+            report.at_least(&what, ratio, 1.0, "×", &details);
+        } else {
+            report.at_most(&what, ratio, 1.0, "×", &details);
+        }
+    }
+    report.calibrate()
+}
