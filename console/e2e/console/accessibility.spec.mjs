@@ -13,6 +13,7 @@ const PAGES = [
   '/p/default/networks', '/p/default/groups', '/p/default/tasks', '/p/default/events', '/nodes', '/nodes/n1', '/nodes/n1/vms',
   '/nodes/n1/hardware', '/nodes/n1/without', '/nodes/n1/logs', '/nodes/n1/spec', '/cluster', '/placement', '/pools',
   ...['backups', 'backup-policies', 'dr-plans', 'repositories', 'backup-keys'].map((list) => `/p/default/${list}`), `${VM}/backups`,
+  '/p/default/load-balancers',
   ...['dashboards/cluster', 'dashboards/vm', 'saved-dashboards', 'explore', 'alerts', 'alert-rules', 'alert-routes', 'silences'].map((list) => `/p/default/${list}`),
   '/tokens', '/users', '/access', '/roles', '/organizations', '/quotas', '/history', '/history/events', '/history/tasks', '/settings', '/p/default/no-such-page', '/p/empty',
   ...['vms', 'volumes', 'images', 'networks', 'groups', 'tasks', 'events', 'launch'].map((list) => `/p/empty/${list}`),

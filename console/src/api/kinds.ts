@@ -2,6 +2,7 @@
 import type { KindName } from './types'
 
 const PLURALS: Record<KindName, string> = {
+  'load-balancer': 'load-balancers',
   vm: 'vms', volume: 'volumes', image: 'images', network: 'networks', snapshot: 'snapshots', group: 'groups', task: 'tasks',
   node: 'nodes', pool: 'pools', profile: 'profiles', 'device-class': 'device-classes', project: 'projects', token: 'tokens', user: 'users',
   repository: 'repositories', backup: 'backups', 'backup-key': 'backup-keys', 'backup-job': 'backup-jobs',

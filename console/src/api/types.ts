@@ -11,6 +11,7 @@ type Sent<T> = T extends readonly (infer U)[]
     : T
 
 export type KindName =
+  | 'load-balancer'
   | 'vm' | 'volume' | 'image' | 'network' | 'snapshot' | 'group' | 'task' | 'node' | 'pool' | 'project' | 'token' | 'user'
   | 'repository' | 'backup' | 'backup-key' | 'backup-job' | 'backup-policy' | 'boot-test' | 'dr-plan'
   | 'alert' | 'alert-rule' | 'alert-route' | 'silence' | 'dashboard'
@@ -61,6 +62,8 @@ export type ImageDraft = S['ImageDraft']
 export type Catalogue = S['Catalogue']
 export type CatalogueEntry = S['CatalogueEntry']
 export type Network = Obj<Sent<S['NetworkSpec']>, Sent<S['NetworkStatus']>>
+export type LoadBalancer = Obj<Sent<S['LoadBalancerSpec']>, Sent<S['LoadBalancerStatus']>>
+export type LoadBalancerTraffic = Sent<S['LoadBalancerTraffic']>
 export type GroupSpec = S['GroupSpec']
 export type Group = Obj<Sent<S['GroupSpec']>, Sent<S['GroupStatus']>>
 export type Project = Obj<Sent<S['ProjectSpec']>>
@@ -154,6 +157,7 @@ export interface Kinds {
   volume: Volume
   image: Image
   network: Network
+  'load-balancer': LoadBalancer
   snapshot: Snapshot
   repository: Repository
   backup: Backup

@@ -2,6 +2,7 @@
 import {
   Activity, Archive, Boxes, CircleGauge, Cpu, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, Zap, type LucideIcon,
   Bell, ChartLine,
+  Split,
   TrendingUp,
 } from 'lucide-react'
 
@@ -59,7 +60,11 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
         { to: `${base}/backup-keys`, label: 'Backup keys', keywords: 'export import' },
       ]),
     ),
-    group('Network', single(Network, { to: `${base}/networks`, label: 'Networks', key: 'w', keywords: 'bridges nat' })),
+    group(
+      'Network',
+      single(Network, { to: `${base}/networks`, label: 'Networks', key: 'w', keywords: 'bridges nat' }),
+      single(Split, { to: `${base}/load-balancers`, label: 'Load balancers', keywords: 'lb proxy ddos tls acme' }),
+    ),
     group(
       'Monitoring',
       tabs('Dashboards', ChartLine, [

@@ -74,6 +74,7 @@ const vms = createRoute({
 })
 
 const vm = lazyRouteComponent(() => import('../pages/vm/VmPage'), 'VmPage')
+const balancer = lazyRouteComponent(() => import('../pages/balancers/BalancerPage'), 'BalancerPage')
 const history = lazyRouteComponent(() => import('../pages/history/HistoryPage'), 'HistoryPage')
 const node = lazyRouteComponent(() => import('../pages/nodes/NodePage'), 'NodePage')
 
@@ -99,6 +100,9 @@ const routes = root.addChildren([
       page('/backup-keys', lazyRouteComponent(() => import('../pages/backups/KeysPage'), 'KeysPage')),
       page('/images', lazyRouteComponent(() => import('../pages/images/ImagesPage'), 'ImagesPage')),
       page('/networks', lazyRouteComponent(() => import('../pages/networks/NetworksPage'), 'NetworksPage')),
+      page('/load-balancers', lazyRouteComponent(() => import('../pages/balancers/BalancersPage'), 'BalancersPage')),
+      page('/load-balancers/$name', balancer),
+      page('/load-balancers/$name/$tab', balancer),
       page('/groups', lazyRouteComponent(() => import('../pages/groups/GroupsPage'), 'GroupsPage')),
       page('/dashboards/$name', lazyRouteComponent(() => import('../pages/dashboards/DashboardPage'), 'DashboardPage')),
       page('/saved-dashboards', lazyRouteComponent(() => import('../pages/dashboards/SavedDashboards'), 'SavedDashboardsPage')),
