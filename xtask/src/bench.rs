@@ -106,24 +106,30 @@ pub fn run(args: &Args) -> Result<()> {
     if wanted("failover") {
         failover::measure(&mut report)?;
     }
-    if wanted("proxy") {
-        proxy::measure(&mut report)?;
-    }
     if wanted("tenants") {
         tenants::measure(&mut report)?;
     }
     if wanted("metrics") || wanted("figures") {
         metrics::measure(&mut report)?;
     }
-    if wanted("tsdb") {
-        tsdb::measure(&mut report)?;
-    }
+    measure_engines(&mut report, wanted)?;
     if wanted("console") {
         console::measure(&mut report)?;
     }
     print!("{}", report.table());
     if args.only.is_none() {
         report.write()?;
+    }
+    Ok(())
+}
+
+/// The benchmarks that compare one crate with a peer, without a daemon.
+fn measure_engines(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()> {
+    if wanted("tsdb") {
+        tsdb::measure(report)?;
+    }
+    if wanted("proxy") {
+        proxy::measure(report)?;
     }
     Ok(())
 }
