@@ -95,7 +95,8 @@ fn table_script(table: &str, sockets: &[SocketId], blocked: &[Blocked], now: i64
     let mut jumps = String::new();
     for SocketId { address, udp } in sockets {
         let destination = match address.ip() {
-            address if address.is_unspecified() => String::new(),
+            IpAddr::V4(address) if address.is_unspecified() => "meta nfproto ipv4 ".to_owned(),
+            IpAddr::V6(address) if address.is_unspecified() => String::new(),
             IpAddr::V4(address) => format!("ip daddr {address} "),
             IpAddr::V6(address) => format!("ip6 daddr {address} "),
         };

@@ -164,6 +164,8 @@ impl Instance {
             {
                 self.sockets =
                     ids.into_iter().zip(descriptors.into_iter().map(Into::into)).collect();
+                // The process is not trusted to name them.
+                self.sockets.retain(|id, socket| sockets::is_bound_to(socket, *id));
                 self.bans = self.status_of(index, LogQuery::default())?.bans;
             }
         }

@@ -26,6 +26,11 @@ pub(super) fn open(config: &Config, existing: &Sockets) -> Result<Sockets, Error
     Ok(sockets)
 }
 
+pub(super) fn is_bound_to(socket: &Socket, id: SocketId) -> bool {
+    let address = socket.local_addr().ok().and_then(|address| address.as_socket());
+    address == Some(id.address) && socket.r#type().is_ok_and(|it| (it == Type::DGRAM) == id.udp)
+}
+
 /// Binds a socket. It may overlap one of `existing` when the address changes from or to a wildcard.
 fn replace(id: SocketId, floating: bool, existing: &Sockets) -> io::Result<Socket> {
     let same_port = |old: &SocketId| old.udp == id.udp && old.address.port() == id.address.port();

@@ -105,7 +105,8 @@ impl Http1 {
         &mut self,
         request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, SendError> {
-        let mut response = pin!(self.sender.try_send_request(request));
+        // An exhausted task budget would defer the response to a waker that does nothing.
+        let mut response = pin!(tokio::task::unconstrained(self.sender.try_send_request(request)));
         poll_fn(|context| {
             self.drive(context);
             // Only the connection completes the response, so only the connection needs the waker.
