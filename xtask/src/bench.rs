@@ -3,6 +3,7 @@
 //! Machines differ and drift, so each result is reported next to a baseline that was measured
 //! alternately with it (A B A B …), and next to the disk's fdatasync rate.
 
+mod autoscaling;
 mod backup;
 mod calibration;
 mod clone;
@@ -66,6 +67,7 @@ pub fn run(args: &Args) -> Result<()> {
     if wanted("import") {
         import::measure(&mut report)?;
     }
+    autoscaling::measure(&mut report, wanted)?;
     if wanted("snapshot") {
         snapshot::measure(&mut report)?;
     }

@@ -3,9 +3,10 @@
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::create::{qemu_img, text};
 use super::daemon::Daemon;
@@ -15,6 +16,11 @@ const ROUNDS: usize = 5;
 const MIB: usize = 1 << 20;
 /// The file alternates between 4 MiB of random data and 4 MiB of zeros.
 const SIZE: usize = 512 * MIB;
+const DESCRIPTOR: &str = r#"<Envelope><References><File id="f" href="disk.vmdk"/></References>
+<DiskSection><Disk diskId="d" fileRef="f" capacity="536870912"/></DiskSection>
+<VirtualSystem id="bench"><VirtualHardwareSection>
+<Item><HostResource>ovf:/disk/d</HostResource><ResourceType>17</ResourceType></Item>
+</VirtualHardwareSection></VirtualSystem></Envelope>"#;
 
 pub fn measure(report: &mut Report) -> Result<()> {
     let daemon = Daemon::start()?;
@@ -36,7 +42,43 @@ pub fn measure(report: &mut Report) -> Result<()> {
         report.at_least(&what, baseline / novacron, 0.7, "×", &details);
         fs::remove_file(&file)?;
     }
+    measure_ova(report, &daemon, dir.path(), &raw)?;
     report.calibrate()
+}
+
+fn measure_ova(report: &mut Report, daemon: &Daemon, dir: &Path, raw: &Path) -> Result<()> {
+    let (disk, ova) = (dir.join("disk.vmdk"), dir.join("bench.ova"));
+    let format = ["-f", "raw", "-O", "vmdk", "-o", "subformat=streamOptimized"];
+    qemu_img(&[&["convert"][..], &format[..], &[text(raw)?, text(&disk)?]].concat())?;
+    fs::write(dir.join("bench.ovf"), DESCRIPTOR)?;
+    tar(dir, &["-cf", "bench.ova", "bench.ovf", "disk.vmdk"])?;
+    let (mut novacron, mut baseline) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        let started = Instant::now();
+        daemon.cli(&["import", text(&ova)?, "bench"])?;
+        novacron.push(started.elapsed().as_secs_f64() * 1e3);
+        daemon.cli(&["delete", "bench", "--yes"])?;
+        daemon.cli(&["image", "delete", "bench", "--yes"])?;
+        fs::remove_file(&disk)?;
+        let started = Instant::now();
+        tar(dir, &["-xf", "bench.ova"])?;
+        baseline.push(started.elapsed().as_secs_f64() * 1e3 + convert(dir, &disk, "vmdk")?);
+    }
+    let (novacron, baseline) = (median(&mut novacron), median(&mut baseline));
+    let details = format!("{novacron:.0} ms against {baseline:.0} ms for 512 MiB");
+    report.at_most(
+        "OVA import vs. tar and qemu-img convert",
+        novacron / baseline,
+        1.0,
+        "×",
+        &details,
+    );
+    Ok(())
+}
+
+fn tar(dir: &Path, args: &[&str]) -> Result<()> {
+    ensure!(Command::new("tar").args(args).current_dir(dir).status()?.success(), "tar {args:?}");
+    Ok(())
 }
 
 /// Milliseconds until the image is ready.

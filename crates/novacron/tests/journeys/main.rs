@@ -5,10 +5,12 @@
 
 #![expect(clippy::unwrap_used, reason = "a panic shows where a test failed")]
 
+mod autoscaling;
 mod backup;
 mod cluster;
 mod compute;
 mod identity;
+mod import;
 mod metrics;
 mod migration;
 mod monitoring;

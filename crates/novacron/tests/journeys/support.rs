@@ -1,5 +1,6 @@
 //! Fixtures that journeys of several areas share.
 
+pub mod boot_sector;
 pub mod cluster;
 pub mod daemon;
 pub mod debs;

@@ -1,0 +1,3 @@
+//! VMs of other hypervisors are imported and boot under QEMU.
+
+mod formats;
