@@ -114,6 +114,43 @@ export interface paths {
         patch: operations["patch_address_pool"];
         trace?: never;
     };
+    "/v1/anomalies": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Lists the anomalies of the last 30 days.
+         * @description The result holds only the subjects and causes that the caller may read.
+         */
+        get: operations["list_anomalies"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/anomalies/detect": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Scores the samples of a supplied series. */
+        post: operations["detect_anomalies"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/catalogue": {
         parameters: {
             query?: never;
@@ -195,6 +232,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/capacity-plan": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Shows when pools, CPU and memory run out. */
+        get: operations["get_capacity_plan"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/key": {
         parameters: {
             query?: never;
@@ -226,6 +280,24 @@ export interface paths {
          * @description Every member with a replica must be reachable. API tokens stay valid.
          */
         post: operations["rotate_data_key"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/rebalancer": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Shows automatic rebalancing and its budget. */
+        get: operations["get_rebalancer"];
+        /** Replaces the settings of automatic rebalancing. */
+        put: operations["set_rebalancer"];
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -306,6 +378,26 @@ export interface paths {
         get: operations["get_nodes_figures"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/forecasts": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Forecasts a stored or supplied series.
+         * @description Nothing is stored. A stored series must be one that the caller may read.
+         */
+        post: operations["create_forecast"];
         delete?: never;
         options?: never;
         head?: never;
@@ -709,6 +801,65 @@ export interface paths {
         get: operations["get_metrics_query"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/models": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists models. */
+        get: operations["list_models"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/models/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one model. */
+        get: operations["get_model"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        /**
+         * Updates a model.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_model"];
+        trace?: never;
+    };
+    "/v1/models/{name}/train": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Trains the model and measures its error. */
+        post: operations["train_model"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2100,6 +2251,51 @@ export interface paths {
         patch: operations["patch_load_balancer"];
         trace?: never;
     };
+    "/v1/projects/{project}/load-balancers/{name}/traffic": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /**
+         * Gets a load balancer's counters, blocked sources and access log.
+         * @description The proxy keeps these in memory, so they are reset when it restarts.
+         */
+        get: operations["get_load_balancer_traffic"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/network-check": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /**
+         * Shows whether a new connection passes, and which rule decides.
+         * @description Evaluates the stored configuration; no packet is sent.
+         */
+        get: operations["get_network_check"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/networks": {
         parameters: {
             query?: never;
@@ -2196,6 +2392,28 @@ export interface paths {
         };
         /** Shows one port. */
         get: operations["get_port"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/recommendations": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /**
+         * Classifies and sizes the VMs of a project.
+         * @description To apply a recommendation, patch the VM's `cpus` and `memory`.
+         */
+        get: operations["list_recommendations"];
         put?: never;
         post?: never;
         delete?: never;
@@ -2587,6 +2805,28 @@ export interface paths {
         get: operations["get_project_usage"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/vm-import-plans": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Translates another hypervisor's VM definition.
+         * @description Reads an OVF descriptor, a `.vmx`, a libvirt domain XML or a Proxmox `.conf`. Returns the VM's spec, the disks to upload, and every setting that is changed or dropped. Nothing is changed.
+         */
+        post: operations["plan_vm_import"];
         delete?: never;
         options?: never;
         head?: never;
@@ -3779,6 +4019,32 @@ export interface components {
             /** @description Maximum duration. */
             seconds: components["schemas"]["Seconds"];
         };
+        /** @description A request, or a TCP connection or UDP session that has ended. */
+        AccessLogEntry: {
+            client: string;
+            /** Format: int64 */
+            duration_us: number;
+            host: string;
+            /** @description The HTTP method, `TCP` or `UDP`. */
+            method: string;
+            /** @description Without the query, which may hold secrets. */
+            path: string;
+            /** Format: int64 */
+            sent_bytes: number;
+            /**
+             * Format: int64
+             * @description Increases by one with each entry, until the proxy restarts.
+             */
+            sequence: number;
+            /**
+             * Format: int32
+             * @description 0 for TCP and UDP.
+             */
+            status: number;
+            time: components["schemas"]["Time"];
+            /** @description The VM that served it; empty if none did. */
+            vm: string;
+        };
         /** @description The user whose permissions apply. */
         Account: {
             full_name: string;
@@ -3793,7 +4059,7 @@ export interface components {
             second_factor?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "backup" | "verify" | "prune" | "scan" | "sync" | "run" | "test" | "failover";
+        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "run" | "test" | "failover";
         AddressPool: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["AddressPoolSpec"];
@@ -3857,6 +4123,7 @@ export interface components {
             tested?: components["schemas"]["Time"] | null;
         };
         AlertEvaluation: {
+            cleared?: components["schemas"]["Time"] | null;
             fired?: components["schemas"]["Time"] | null;
             resolved?: components["schemas"]["Time"] | null;
             /** @description The names of the silences that suppress notifications of the alert. */
@@ -4006,6 +4273,8 @@ export interface components {
             expr?: string;
             /** @description How long the condition must hold before the alert fires. */
             for?: components["schemas"]["Seconds"];
+            /** @description How long an alert keeps firing after the condition has ended, so that it does not flap. */
+            keep_firing_for?: components["schemas"]["Seconds"];
             /** @description Labels to add to the alerts, for routes and silences to match. */
             labels?: {
                 [key: string]: string;
@@ -4023,6 +4292,7 @@ export interface components {
             disabled?: boolean | null;
             expr?: string | null;
             for?: components["schemas"]["Seconds"] | null;
+            keep_firing_for?: components["schemas"]["Seconds"] | null;
             labels?: {
                 [key: string]: string;
             } | null;
@@ -4077,6 +4347,51 @@ export interface components {
             memory: components["schemas"]["Bytes"];
             /** Format: int64 */
             vms: number;
+        };
+        /** @description An anomaly in a stored series. */
+        Anomaly: {
+            /** @description Whether it raises an alert: the subject waits for a resource or is running out of it. */
+            alerts: boolean;
+            /** @description Most likely first. */
+            causes: components["schemas"]["AnomalyCause"][];
+            ended?: components["schemas"]["Time"] | null;
+            id: string;
+            /**
+             * Format: double
+             * @description The expected range at its start.
+             */
+            lower: number;
+            metric: components["schemas"]["ResourceMetric"];
+            /** @description The query that returns the series. */
+            query: string;
+            started: components["schemas"]["Time"];
+            /** @description The VM or node. */
+            subject: components["schemas"]["ObjectRef"];
+            /** @description One sentence with the most likely cause. */
+            summary: string;
+            unit: components["schemas"]["SeriesUnit"];
+            /** Format: double */
+            upper: number;
+            /**
+             * Format: double
+             * @description The value when the anomaly was detected.
+             */
+            value: number;
+        };
+        /** @description A change or an event that coincides with an anomaly. */
+        AnomalyCause: {
+            object?: components["schemas"]["ObjectRef"] | null;
+            /**
+             * Format: double
+             * @description From 0 to 1.
+             */
+            score: number;
+            /** @description A clause: `batch-7 began writing 400 MiB/s to the same pool`. */
+            text: string;
+        };
+        AnomalyList: {
+            /** @description Newest first. */
+            items: components["schemas"]["Anomaly"][];
         };
         /** @description A device that is reserved for a VM. */
         AssignedDevice: {
@@ -4589,9 +4904,9 @@ export interface components {
             time: components["schemas"]["Time"];
         };
         /**
-         * @description A plan of migrations that evens out node load. A node's load is the larger of its allocated CPU
-         *     and memory fractions; the imbalance is the mean absolute deviation of the loads. All values are
-         *     in thousandths.
+         * @description A plan of migrations that evens out node load. A node's load is the larger of its CPU and
+         *     memory fractions; the imbalance is the mean absolute deviation of the loads. All values are in
+         *     thousandths.
          */
         Balance: {
             /**
@@ -4599,9 +4914,10 @@ export interface components {
              * @description The imbalance when this was proposed.
              */
             before: number;
+            load?: components["schemas"]["BalanceLoad"] | null;
             /**
              * Format: int32
-             * @description The measured imbalance after the last move.
+             * @description The imbalance of the allocations after the last move; absent for another load.
              */
             measured?: number | null;
             /** @description The moves, in execution order. */
@@ -4614,6 +4930,11 @@ export interface components {
             /** @description One-sentence summary. */
             summary: string;
         };
+        /**
+         * @description What counts as a node's load.
+         * @enum {string}
+         */
+        BalanceLoad: "allocated" | "measured" | "forecast";
         /** @description The goal of a balancing run. */
         BalanceRequest: {
             /**
@@ -4622,6 +4943,12 @@ export interface components {
              *     worthwhile.
              */
             gain?: number | null;
+            load?: components["schemas"]["BalanceLoad"] | null;
+            /**
+             * Format: int32
+             * @description The most migrations; never more than 32.
+             */
+            max_moves?: number | null;
         };
         /** @description The names of a certificate. They are validated with HTTP-01, through an `http` listener. */
         BalancerAcme: {
@@ -4693,10 +5020,11 @@ export interface components {
             addresses: string[];
             /** Format: int32 */
             check_port: number;
-            /** @description The host interface that leads to the guest. Absent for a port forward. */
+            /** @description The bridge that leads to the guest. */
             device?: string | null;
             /** @description An address is used only while it resolves to this MAC address on `device`. */
             mac?: string | null;
+            network?: components["schemas"]["Name"] | null;
             /** Format: int32 */
             port: number;
         };
@@ -4749,6 +5077,11 @@ export interface components {
         BalancerPlacement: {
             /** @description The address that the listeners bind to. */
             address?: string;
+            /**
+             * Format: int64
+             * @description The spec generation that it was planned for.
+             */
+            generation?: number;
             /** @description The host name or address that clients connect to. */
             host?: string;
             node?: components["schemas"]["Name"] | null;
@@ -4913,6 +5246,12 @@ export interface components {
                 nic: number;
             };
         };
+        BlockedSource: {
+            /** @description `deny_list`, or the violation that caused the ban. */
+            reason: string;
+            source: string;
+            until?: components["schemas"]["Time"] | null;
+        };
         /** @description What a node observed of a booting guest. */
         BootProbe: {
             /**
@@ -5000,6 +5339,33 @@ export interface components {
         Bytes: number;
         /** @enum {string} */
         Cadence: "hourly" | "daily" | "weekly" | "monthly";
+        /** @description When a pool, or the cluster's CPU or memory, runs out at its present growth. */
+        CapacityOutlook: {
+            backtest?: components["schemas"]["HeldOutError"] | null;
+            earliest?: components["schemas"]["Time"] | null;
+            /**
+             * Format: double
+             * @description Absent if the history is too short.
+             */
+            growth_per_day?: number | null;
+            latest?: components["schemas"]["Time"] | null;
+            /** Format: double */
+            limit: number;
+            /** @description `cluster CPU`, `cluster memory`, `pool NAME`, or `pool NAME on NODE`. */
+            name: string;
+            runs_out?: components["schemas"]["Time"] | null;
+            unit: components["schemas"]["SeriesUnit"];
+            /**
+             * Format: double
+             * @description Used space of a pool; allocated CPU or memory.
+             */
+            used: number;
+        };
+        CapacityPlan: {
+            /** @description Soonest first. */
+            items: components["schemas"]["CapacityOutlook"][];
+            warnings: string[];
+        };
         /** @description Response of `GET /v1/catalogue`. */
         Catalogue: {
             items: components["schemas"]["CatalogueEntry"][];
@@ -5302,6 +5668,46 @@ export interface components {
         DetachRequest: {
             volume: components["schemas"]["Name"];
         };
+        DetectedAnomaly: {
+            /** @description The sample's position, from 0. */
+            index: number;
+            /** @description The unusual aspect: `spike`, `level`, `variability`, `season` or `shape`. */
+            kind: string;
+            /**
+             * Format: double
+             * @description The expected range of a single value.
+             */
+            lower: number;
+            /** Format: double */
+            score: number;
+            time: components["schemas"]["Time"];
+            /** Format: double */
+            upper: number;
+            /** Format: double */
+            value: number;
+        };
+        Detection: {
+            anomalies: components["schemas"]["DetectedAnomaly"][];
+            /** @description For each sample, from 0 to 1: the evidence that an anomaly begins or worsens there. */
+            scores: number[];
+            /**
+             * Format: double
+             * @description The score from which a sample is listed in `anomalies`.
+             */
+            threshold: number;
+            /** @description The number of first samples that are only learned from. */
+            warm_up: number;
+        };
+        /** @description A series to score. */
+        DetectionRequest: {
+            /**
+             * Format: double
+             * @description Changes that are smaller than this are never anomalous. The default is 0.
+             */
+            resolution?: number | null;
+            /** @description Its samples are scored in the given order, each from the earlier ones only. */
+            series: components["schemas"]["SuppliedSeries"];
+        };
         /** @enum {string} */
         DeviceBus: "pci" | "usb" | "mdev";
         DeviceClass: {
@@ -5421,6 +5827,8 @@ export interface components {
         DrPlanSpec: {
             /** @description How long each guest may take to boot. Defaults to 5 minutes. */
             boot_timeout?: components["schemas"]["Seconds"];
+            /** @description Boot each VM from the repository while its disks are filled in. */
+            instant?: boolean;
             /** @description Maps the networks of the other cluster to networks here. Others keep their names. */
             networks?: components["schemas"]["NetworkMapping"][];
             pool?: components["schemas"]["Name"] | null;
@@ -5433,6 +5841,7 @@ export interface components {
         };
         DrPlanSpecPatch: {
             boot_timeout?: components["schemas"]["Seconds"] | null;
+            instant?: boolean | null;
             networks?: components["schemas"]["NetworkMapping"][] | null;
             pool?: components["schemas"]["Name"] | null;
             repository?: components["schemas"]["Name"];
@@ -5539,6 +5948,16 @@ export interface components {
              *     them.
              */
             stop?: boolean;
+        };
+        /** @description A linear correction of the duration that the formula predicts. */
+        DurationCorrection: {
+            /**
+             * Format: int64
+             * @description The factor in thousandths.
+             */
+            factor: number;
+            /** Format: int64 */
+            overhead_ms: number;
         };
         /** @description An error with its category, the offending field and a hint. */
         Error: {
@@ -5795,6 +6214,61 @@ export interface components {
             host_address: string;
             vm: components["schemas"]["Name"];
         };
+        Forecast: {
+            backtest?: components["schemas"]["HeldOutError"] | null;
+            /** @description The stored samples of the two horizons before the forecast. */
+            history: components["schemas"]["ObservedPoint"][];
+            /** Format: double */
+            level: number;
+            /** @description `ensemble`, or the baseline that is used instead: `naive` or `seasonal-naive`. */
+            model: string;
+            points: components["schemas"]["ForecastPoint"][];
+            /** @description The lengths of the detected seasons. */
+            seasons: components["schemas"]["Seconds"][];
+            step: components["schemas"]["Seconds"];
+            /** @description The first and last sample that the model learned from. */
+            trained_from: components["schemas"]["Time"];
+            trained_to: components["schemas"]["Time"];
+            unit: components["schemas"]["SeriesUnit"];
+            warnings: string[];
+        };
+        ForecastPoint: {
+            /**
+             * Format: double
+             * @description The measured value, for a forecast from a past time.
+             */
+            actual?: number | null;
+            /** Format: double */
+            lower: number;
+            time: components["schemas"]["Time"];
+            /** Format: double */
+            upper: number;
+            /**
+             * Format: double
+             * @description The median of the forecast.
+             */
+            value: number;
+        };
+        /** @description What to forecast: exactly one of `vm`, `node`, `query` and `series`. */
+        ForecastRequest: {
+            at?: components["schemas"]["Time"] | null;
+            horizon?: components["schemas"]["Seconds"] | null;
+            /**
+             * Format: double
+             * @description The probability of the prediction interval, from 0.5 to 0.99; 0.9 by default.
+             */
+            level?: number | null;
+            metric?: components["schemas"]["ResourceMetric"] | null;
+            node?: components["schemas"]["Name"] | null;
+            /** @description The project of `vm` (`default` by default), or the one that `query` is limited to. */
+            project?: string | null;
+            /** @description A `PromQL` expression that returns one series. */
+            query?: string | null;
+            season?: components["schemas"]["Seconds"] | null;
+            series?: components["schemas"]["SuppliedSeries"] | null;
+            step?: components["schemas"]["Seconds"] | null;
+            vm?: components["schemas"]["Name"] | null;
+        };
         /**
          * @description The node that writes the marker file into a shared pool's directory. No other node writes one: a
          *     node that finds no marker does not have the shared storage mounted.
@@ -6001,6 +6475,14 @@ export interface components {
             losses?: number;
             since: components["schemas"]["Time"];
             state: components["schemas"]["NodeState"];
+        };
+        /** @description The errors of a model and its baseline on data later than the data that they were fitted on. */
+        HeldOutError: {
+            baseline: string;
+            /** Format: double */
+            baseline_error: number;
+            /** Format: double */
+            error: number;
         };
         /**
          * @description A request to keep all guests of a node stopped, regardless of their specs, before the host shuts
@@ -6214,6 +6696,61 @@ export interface components {
             /** @description Derived from the other fields. */
             state?: components["schemas"]["ImageState"];
         };
+        /** @enum {string} */
+        ImportAction: "changed" | "dropped";
+        ImportChange: {
+            action: components["schemas"]["ImportAction"];
+            detail: string;
+            setting: string;
+        };
+        ImportDisk: {
+            /** @description The last part of `source`: the file to look for next to the definition. */
+            file?: string | null;
+            name: components["schemas"]["Name"];
+            size?: components["schemas"]["Bytes"] | null;
+            /** @description Where the definition has the disk, such as `scsi0:1`. */
+            slot: string;
+            /** @description The path or volume in the definition; absent for an empty disk. */
+            source?: string | null;
+        };
+        /** @enum {string} */
+        ImportFormat: "ovf" | "vmx" | "libvirt" | "proxmox";
+        ImportNetwork: {
+            /** @description The network or bridge in the definition; absent for all that are not listed. */
+            from?: string | null;
+            to: components["schemas"]["Name"];
+        };
+        /**
+         * @description The VM that an import creates. To carry it out, upload each disk's file as an image, set it as
+         *     the `image` of that disk in `spec`, and create the VM. For an OVA, upload the whole file as one
+         *     image and set `spec.image` instead.
+         */
+        ImportPlan: {
+            /** @description Every setting of the definition that is changed or dropped. */
+            changes: components["schemas"]["ImportChange"][];
+            /** @description One for each of `spec.disks`. */
+            disks: components["schemas"]["ImportDisk"][];
+            format: components["schemas"]["ImportFormat"];
+            name: components["schemas"]["Name"];
+            refusal?: components["schemas"]["Error"] | null;
+            spec: components["schemas"]["VmSpec"];
+        };
+        ImportRequest: {
+            /** @description The id of an OVF deployment option. */
+            configuration?: string | null;
+            /** @description The text of an OVF descriptor, a `.vmx`, a libvirt domain XML or a Proxmox `.conf`. */
+            definition: string;
+            disk_bus?: components["schemas"]["DiskBus"] | null;
+            name?: components["schemas"]["Name"] | null;
+            /** @description A network that is not listed maps to the one with its name, or else to the default network. */
+            networks?: components["schemas"]["ImportNetwork"][];
+            /** @description Give the NICs new MAC addresses, as for a copy that runs beside the original. */
+            new_macs?: boolean;
+            nic_model?: components["schemas"]["NicModel"] | null;
+            pool?: components["schemas"]["Name"] | null;
+            /** @description The id or name of one VM of an OVF descriptor that has several. */
+            system?: string | null;
+        };
         /** @description I/O limits for reads and writes combined. */
         IoLimits: {
             bandwidth?: components["schemas"]["Bytes"] | null;
@@ -6405,6 +6942,7 @@ export interface components {
              *     connections.
              */
             drain_timeout?: components["schemas"]["Seconds"];
+            floating_ip?: components["schemas"]["Name"] | null;
             listeners: components["schemas"]["BalancerListener"][];
             node?: components["schemas"]["Name"] | null;
             protection?: components["schemas"]["BalancerProtection"];
@@ -6421,6 +6959,7 @@ export interface components {
             certificates?: components["schemas"]["BalancerCertificate"][] | null;
             deny?: components["schemas"]["DeniedSource"][] | null;
             drain_timeout?: components["schemas"]["Seconds"] | null;
+            floating_ip?: components["schemas"]["Name"] | null;
             listeners?: components["schemas"]["BalancerListener"][];
             node?: components["schemas"]["Name"] | null;
             protection?: components["schemas"]["BalancerProtectionPatch"] | null;
@@ -6440,6 +6979,37 @@ export interface components {
             /** @description Derived: one entry per VM and backend. */
             targets?: components["schemas"]["TargetStatus"][];
         };
+        /** @description Counters since the proxy started, and its current state. */
+        LoadBalancerTraffic: {
+            /** @description The deny list, then the automatic bans. */
+            blocked: components["schemas"]["BlockedSource"][];
+            /** Format: int64 */
+            connections: number;
+            /**
+             * Format: int64
+             * @description Responses with a 5xx status.
+             */
+            errors: number;
+            /** @description The most recent entries of the access log, oldest first. */
+            log: components["schemas"]["AccessLogEntry"][];
+            /** Format: int64 */
+            open_connections: number;
+            /** Format: int64 */
+            received_bytes: number;
+            /**
+             * Format: int64
+             * @description Connections and requests that the protection rejected.
+             */
+            rejected: number;
+            /** Format: int64 */
+            requests: number;
+            /** Format: int64 */
+            retries: number;
+            /** Format: int64 */
+            sent_bytes: number;
+            targets: components["schemas"]["TargetTraffic"][];
+            time: components["schemas"]["Time"];
+        };
         /** @description The node that holds a file. */
         Location: {
             node: components["schemas"]["Name"];
@@ -6448,6 +7018,11 @@ export interface components {
             text: string;
             time: components["schemas"]["Time"];
         };
+        /**
+         * @description A unicast MAC address.
+         * @example 00:50:56:ac:cf:51
+         */
+        MacAddress: string;
         /** @description A drain of the node, or the return of its VMs afterwards. */
         Maintenance: {
             /**
@@ -6803,6 +7378,42 @@ export interface components {
          * @example 2000
          */
         MilliCpu: number;
+        Model: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["ModelSpec"];
+            status: components["schemas"]["ModelStatus"];
+        };
+        ModelPage: {
+            items: components["schemas"]["Model"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        ModelPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["ModelSpecPatch"];
+        };
+        ModelSpec: {
+            /** @description The time between scheduled trainings: at least a minute, or 0 for none. */
+            interval?: components["schemas"]["Seconds"];
+        };
+        ModelSpecPatch: {
+            interval?: components["schemas"]["Seconds"] | null;
+        };
+        ModelStatus: {
+            attempt?: components["schemas"]["TrainingAttempt"] | null;
+            training?: components["schemas"]["Training"] | null;
+        };
         /** @description One migration of a balancing plan. */
         Move: {
             from: components["schemas"]["Name"];
@@ -6847,6 +7458,23 @@ export interface components {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["NetworkSpec"];
             status: components["schemas"]["NetworkStatus"];
+        };
+        /** @description Whether the configuration lets a new connection pass. No packet is sent. */
+        NetworkCheck: {
+            passes: boolean;
+            /** @description The stages in the order of the packet's path, up to the first that blocks it. */
+            steps: components["schemas"]["NetworkCheckStep"][];
+            /** @description The verdict in one sentence. */
+            summary: string;
+        };
+        NetworkCheckStep: {
+            group?: components["schemas"]["Name"] | null;
+            passes: boolean;
+            reason: string;
+            /** @description That rule, as the command line writes it. */
+            rule?: string | null;
+            /** @description `path`, `egress` or `ingress`. */
+            stage: string;
         };
         NetworkDraft: {
             meta: components["schemas"]["DraftMeta"];
@@ -6969,6 +7597,7 @@ export interface components {
              *     network it restricts the guest to this source address.
              */
             ip?: string | null;
+            mac?: components["schemas"]["MacAddress"] | null;
             model?: components["schemas"]["NicModel"] | null;
             network?: components["schemas"]["Name"] | null;
             /** @description Ports of the VM's node that are forwarded to the guest. Not on networks of kind `bridge`. */
@@ -7105,6 +7734,11 @@ export interface components {
             project?: components["schemas"]["ProjectName"] | null;
             /** Format: uuid */
             uid: string;
+        };
+        ObservedPoint: {
+            time: components["schemas"]["Time"];
+            /** Format: double */
+            value: number;
         };
         /** @description A VM's node selector. */
         On: {
@@ -7887,6 +8521,79 @@ export interface components {
                 [key: string]: number;
             };
         };
+        /** @description The state of automatic rebalancing. */
+        Rebalancer: {
+            /**
+             * Format: int32
+             * @description The moves that the budget allows now.
+             */
+            moves_left: number;
+            settings: components["schemas"]["RebalancerSettings"];
+        };
+        /** @description The settings of automatic rebalancing. An omitted field gets its default. */
+        RebalancerSettings: {
+            /** @default measured */
+            load: components["schemas"]["BalanceLoad"];
+            /**
+             * Format: int32
+             * @description The most migrations that it starts in any one period; 0 turns it off.
+             * @default 0
+             */
+            moves: number;
+            /**
+             * @description From a minute to 30 days.
+             * @default 3600
+             */
+            period: components["schemas"]["Seconds"];
+            /**
+             * Format: int32
+             * @description The imbalance, in percentage points, from which it acts.
+             * @default 10
+             */
+            threshold: number;
+        };
+        /** @description The workload of a VM, and the size that suits it. */
+        Recommendation: {
+            class: components["schemas"]["WorkloadClass"];
+            /**
+             * Format: double
+             * @description The 99th percentile of the used share of its vCPUs.
+             */
+            cpu_high: number;
+            /** Format: int32 */
+            cpus: number;
+            memory: components["schemas"]["Bytes"];
+            /**
+             * Format: double
+             * @description The highest used share of its memory; absent if the guest does not report it.
+             */
+            memory_peak?: number | null;
+            /** Format: int32 */
+            recommended_cpus: number;
+            recommended_memory: components["schemas"]["Bytes"];
+            /**
+             * Format: int64
+             * @description The VM's revision, for the `If-Match` of the patch that applies the recommendation.
+             */
+            revision: number;
+            vm: string;
+        };
+        RecommendationList: {
+            /** @description The VMs that have enough history, by name. */
+            items: components["schemas"]["Recommendation"][];
+            /**
+             * Format: int64
+             * @description The vCPUs that all recommendations together free; negative if they add more.
+             */
+            saved_cpus: number;
+            /**
+             * Format: int64
+             * @description The same for memory, in bytes.
+             */
+            saved_memory: number;
+            /** @description The VMs with too little history. */
+            skipped: string[];
+        };
         /** @description Recovery codes, shown only once. Each replaces the second factor for one sign-in. */
         RecoveryCodes: {
             codes: string[];
@@ -7996,6 +8703,11 @@ export interface components {
             /** @description Also remove the second factor. */
             second_factor?: boolean;
         };
+        /**
+         * @description A quantity of a VM or a node that models work on.
+         * @enum {string}
+         */
+        ResourceMetric: "cpu" | "cpu_steal" | "memory" | "disk_latency" | "disk_read" | "disk_write" | "network";
         /**
          * @description Whether to restart a guest that exits unexpectedly.
          * @enum {string}
@@ -8617,6 +9329,11 @@ export interface components {
             port?: number | null;
             protocol: components["schemas"]["IpProtocol"];
         };
+        /**
+         * @description The unit of a series.
+         * @enum {string}
+         */
+        SeriesUnit: "number" | "ratio" | "seconds" | "bytes" | "bytes_per_second" | "cpus";
         /** @description The caller's session. */
         Session: {
             account?: components["schemas"]["Account"] | null;
@@ -8848,6 +9565,15 @@ export interface components {
             force?: boolean;
             timeout?: components["schemas"]["Seconds"] | null;
         };
+        /** @description A series in a request: `values` with either `times`, or `step` and optionally `start`. */
+        SuppliedSeries: {
+            start?: components["schemas"]["Time"] | null;
+            step?: components["schemas"]["Seconds"] | null;
+            /** @description The time of each value in Unix seconds. */
+            times?: number[] | null;
+            /** @description `null` is a gap. */
+            values: (number | null)[];
+        };
         /** @description `GET /v1/system`. */
         System: {
             /** @description The responding node. */
@@ -8903,6 +9629,19 @@ export interface components {
             vm: string;
             /** Format: int32 */
             weight: number;
+        };
+        TargetTraffic: {
+            /**
+             * Format: int64
+             * @description Open requests or connections.
+             */
+            active: number;
+            backend: string;
+            /** Format: int64 */
+            failures: number;
+            /** Format: int64 */
+            total: number;
+            vm: string;
         };
         Task: {
             meta: components["schemas"]["Meta"];
@@ -9165,6 +9904,30 @@ export interface components {
         };
         /** @enum {string} */
         TrafficDirection: "ingress" | "egress";
+        Training: {
+            correction?: components["schemas"]["DurationCorrection"] | null;
+            /** @description The training window. */
+            from: components["schemas"]["Time"];
+            held_out?: components["schemas"]["HeldOutError"] | null;
+            /** @description The number of series or migrations. */
+            inputs: number;
+            /** @description Those for which the model is used; its baseline is used for the others. */
+            inputs_using_model: number;
+            /** @description What the errors measure. They are shares: 1 is 100 %. */
+            measure: string;
+            to: components["schemas"]["Time"];
+            /**
+             * Format: int64
+             * @description Counts the trainings.
+             */
+            version: number;
+        };
+        TrainingAttempt: {
+            error?: components["schemas"]["Error"] | null;
+            finished: components["schemas"]["Time"];
+            /** Format: uuid */
+            task: string;
+        };
         /** @description Whether one tuning option applies to a running guest. */
         TuningState: {
             /** @description Why the option is not in effect; absent if it is. */
@@ -9583,6 +10346,8 @@ export interface components {
             /** @description Derived from the other fields. */
             state?: components["schemas"]["VolumeState"];
         };
+        /** @enum {string} */
+        WorkloadClass: "idle" | "steady" | "periodic" | "bursty";
     };
     responses: {
         /** @description The request conflicts with the current state, or exceeds a quota. */
@@ -10075,6 +10840,68 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    list_anomalies: {
+        parameters: {
+            query?: {
+                /** @description Only the anomalies of this project. */
+                project?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The anomalies. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AnomalyList"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    detect_anomalies: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["DetectionRequest"];
+            };
+        };
+        responses: {
+            /** @description The scores and the anomalies. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Detection"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
     get_catalogue: {
         parameters: {
             query?: never;
@@ -10158,6 +10985,10 @@ export interface operations {
             query?: {
                 /** @description Percentage points by which to reduce the imbalance. */
                 gain?: number;
+                /** @description What counts as a node's load; `allocated` by default. */
+                load?: "allocated" | "measured" | "forecast";
+                /** @description The most migrations; never more than 32. */
+                max_moves?: number;
             };
             header?: never;
             path?: never;
@@ -10216,6 +11047,37 @@ export interface operations {
             503: components["responses"]["Unavailable"];
         };
     };
+    get_capacity_plan: {
+        parameters: {
+            query?: {
+                /** @description The history whose growth is extrapolated; `14d` by default. */
+                window?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The outlook of each resource. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CapacityPlan"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
+        };
+    };
     get_data_key: {
         parameters: {
             query?: never;
@@ -10264,6 +11126,65 @@ export interface operations {
             401: components["responses"]["Unauthenticated"];
             403: components["responses"]["Denied"];
             409: components["responses"]["Conflict"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    get_rebalancer: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The settings and the moves left. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Rebalancer"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    set_rebalancer: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RebalancerSettings"];
+            };
+        };
+        responses: {
+            /** @description The settings and the moves left. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Rebalancer"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
         };
@@ -10572,6 +11493,40 @@ export interface operations {
             406: components["responses"]["NotAcceptable"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
+        };
+    };
+    create_forecast: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ForecastRequest"];
+            };
+        };
+        responses: {
+            /** @description The forecast. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Forecast"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
         };
     };
     list_grants: {
@@ -11667,6 +12622,165 @@ export interface operations {
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
             504: components["responses"]["Timeout"];
+        };
+    };
+    list_models: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ModelPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    get_model: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Model"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    patch_model: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ModelPatch"];
+                "application/merge-patch+json": components["schemas"]["ModelPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Model"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    train_model: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
         };
     };
     get_nodes_metrics: {
@@ -16970,6 +18084,82 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    get_load_balancer_traffic: {
+        parameters: {
+            query?: {
+                /** @description Only log entries with a higher sequence number. */
+                log_after?: number;
+                /** @description How many of the most recent log entries; none by default. */
+                log_limit?: number;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The traffic. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LoadBalancerTraffic"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    get_network_check: {
+        parameters: {
+            query: {
+                /** @description A VM's name or an IP address. */
+                from: string;
+                /** @description A VM's name or an IP address. */
+                to: string;
+                /** @description Defaults to tcp with a port, and to icmp without one. */
+                protocol?: "tcp" | "udp" | "icmp";
+                /** @description The destination port. */
+                port?: number;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The verdict. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NetworkCheck"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
     list_networks: {
         parameters: {
             query?: {
@@ -17335,6 +18525,40 @@ export interface operations {
             406: components["responses"]["NotAcceptable"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
+        };
+    };
+    list_recommendations: {
+        parameters: {
+            query?: {
+                /** @description The history to size for; `7d` by default. */
+                window?: string;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The recommendations. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RecommendationList"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
         };
     };
     list_scaling_groups: {
@@ -18917,6 +20141,42 @@ export interface operations {
             403: components["responses"]["Denied"];
             404: components["responses"]["NotFound"];
             406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    plan_vm_import: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ImportRequest"];
+            };
+        };
+        responses: {
+            /** @description The plan. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ImportPlan"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];

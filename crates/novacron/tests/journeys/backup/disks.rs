@@ -1,7 +1,7 @@
 //! VMs with several disks, a changing set of disks, or firmware state.
 
 use super::fixture::{
-    ShadowDisk, assert_same, back_up, create_repository, rescan_reason, restored_content,
+    ShadowDisk, assert_same, back_up, create_repository, device, rescan_reason, restored_content,
     volume_content,
 };
 use crate::migration::firmware::{self, READ_INDEX, UNDEFINE_INDEX, tpm};
@@ -23,9 +23,12 @@ fn all_disks_show_one_instant_and_are_tracked_separately() {
     daemon.run(&["volume", "create", "log", "--size", "8MiB", "--format", "raw"]);
     daemon.run(&["volume", "attach", "log", "web"]);
     // The first disk's counter is always equal to the second's, or one ahead.
-    let write = "for disk in vda vdb; do \
-                 printf %010d $n | dd of=/dev/$disk conv=notrunc,fsync 2>/dev/null; done";
-    daemon.sh("web", &format!("until [ -b /dev/vdb ]; do sleep 0.1; done; n=0; {write}"));
+    let write = format!(
+        "for disk in vda {}; do \
+         printf %010d $n | dd of=/dev/$disk conv=notrunc,fsync 2>/dev/null; done",
+        device(&daemon, "log")
+    );
+    daemon.sh("web", &format!("n=0; {write}"));
     let count = format!("n=0; until [ -e /tmp/end ]; do n=$((n+1)); {write}; done");
     daemon.sh("web", &format!("({count}) </dev/null >/dev/null 2>&1 &"));
     for round in 0..3 {

@@ -17,7 +17,7 @@ impl ShadowDisk {
         daemon.import_micro();
         daemon.run(&["volume", "create", "data", "--size", "32MiB", "--format", format]);
         let launch = ["launch", "micro", "web", "--memory", "256MiB", "--volume", "data"];
-        daemon.run(&[&launch[..], more].concat());
+        daemon.run(&[&launch[..], &["--cpus", "1"], more].concat());
         Self(vec![0; 32 * MIB])
     }
 
@@ -33,6 +33,14 @@ impl ShadowDisk {
             *byte = *value;
         }
     }
+}
+
+/// Waits until the guest `web` has a disk with this serial number, and returns its kernel name.
+pub fn device(daemon: &Daemon, serial: &str) -> String {
+    let find = format!("grep -lx {serial} /sys/block/vd*/serial");
+    let found =
+        daemon.sh("web", &format!("for _ in $(seq 600); do {find} && break; sleep 0.1; done"));
+    found.split('/').nth(3).expect("the guest has the disk").to_owned()
 }
 
 pub fn create_repository(daemon: &Daemon, directory: &Path) {

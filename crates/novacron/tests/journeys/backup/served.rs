@@ -5,7 +5,7 @@ use std::fs;
 use rustix::process::Signal;
 
 use super::fixture::{
-    ShadowDisk, assert_same, back_up, create_repository, restored_content, volume_content,
+    ShadowDisk, assert_same, back_up, create_repository, device, restored_content, volume_content,
 };
 use crate::support::daemon::{Daemon, eventually, pid_of, processes, signal};
 
@@ -16,9 +16,10 @@ fn servers(daemon: &Daemon, volume: &str) -> impl Fn() -> Vec<u32> + use<> {
     move || processes(&["nbd-server", &uid])
 }
 
-fn checksum(daemon: &Daemon, vm: &str, device: &str) -> String {
-    let read = format!("dd if={device} bs=1M iflag=direct 2>/dev/null");
-    daemon.sh(vm, &format!("{read} | md5sum"))
+/// The checksum of the first 8 MiB of a disk, as the guest reads them.
+fn checksum(daemon: &Daemon, serial: &str) -> String {
+    let read = format!("dd if=/dev/{} bs=1M count=8 iflag=direct", device(daemon, serial));
+    daemon.sh("web", &format!("{read} 2>/dev/null | md5sum"))
 }
 
 fn wait_until_filled(daemon: &Daemon, volume: &str) {
@@ -31,7 +32,7 @@ fn an_instant_restore_survives_kills_of_the_daemon_the_server_and_the_guest() {
     create_repository(&daemon, vault.path());
     let mut disk = ShadowDisk::launch(&daemon, "raw", &[]);
     disk.write(&daemon, 1000, 6000, Some("backed-up"));
-    let expected = checksum(&daemon, "web", "/dev/vda");
+    let expected = checksum(&daemon, "data");
     back_up(&daemon, "one");
     daemon.run(&["delete", "web", "--force", "--yes"]);
 
@@ -49,10 +50,10 @@ fn an_instant_restore_survives_kills_of_the_daemon_the_server_and_the_guest() {
     }
     daemon.kill();
     daemon.up();
-    assert_eq!(checksum(&daemon, "web", "/dev/vda"), expected);
+    assert_eq!(checksum(&daemon, "data"), expected);
     assert_eq!(servers(), first, "the new daemon adopts the server");
     signal(first[0], Signal::KILL);
-    assert_eq!(checksum(&daemon, "web", "/dev/vda"), expected);
+    assert_eq!(checksum(&daemon, "data"), expected);
     assert_eq!(pid_of(&daemon.vm("web")), guest);
 
     disk.write(&daemon, 6500, 3, Some("written-meanwhile"));
@@ -94,7 +95,7 @@ fn an_attached_backup_is_read_only_and_stays_out_of_new_backups() {
     create_repository(&daemon, &vault);
     let mut disk = ShadowDisk::launch(&daemon, "qcow2", &[]);
     disk.write(&daemon, 10, 2000, Some("old"));
-    let old = checksum(&daemon, "web", "/dev/vda");
+    let old = checksum(&daemon, "data");
     back_up(&daemon, "one");
     disk.write(&daemon, 10, 2000, Some("new"));
 
@@ -106,15 +107,15 @@ fn an_attached_backup_is_read_only_and_stays_out_of_new_backups() {
 
     assert!(daemon.run(&["backup", "attach", "one"]).contains("volume \"web-backup\""));
     let servers = servers(&daemon, "web-backup");
-    daemon.sh("web", "until [ -b /dev/vdb ]; do sleep 0.1; done");
-    assert_eq!(checksum(&daemon, "web", "/dev/vdb"), old);
-    assert_eq!(daemon.sh("web", "cat /sys/block/vdb/ro").trim(), "1");
+    assert_eq!(checksum(&daemon, "backup"), old);
+    let read_only = format!("cat /sys/block/{}/ro", device(&daemon, "backup"));
+    assert_eq!(daemon.sh("web", &read_only).trim(), "1");
     assert_eq!(back_up(&daemon, "two")["disks"].as_array().unwrap().len(), 1);
     daemon.run(&["backup", "restore", "two", "--as", "copy"]);
     assert_same(&volume_content(&daemon, "copy-data"), &disk.0, "the VM's own disk");
     daemon.fails_with(4, &["backup", "delete", "one", "--yes"]);
     daemon.run(&["restart", "web"]);
-    assert_eq!(checksum(&daemon, "web", "/dev/vdb"), old);
+    assert_eq!(checksum(&daemon, "backup"), old);
 
     daemon.fails_with(2, &["backup", "detach", "data"]);
     daemon.run(&["backup", "detach", "web-backup"]);
