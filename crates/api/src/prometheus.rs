@@ -117,7 +117,11 @@ impl Form {
             selectors.push(r#"{__name__!=""}"#.to_owned());
         }
         let time = |name: &str, default: i64| {
-            let text = self.text(name).filter(|text| !UNBOUNDED.contains(text));
+            let is_bounded = |text: &&str| {
+                let is_extreme = |seconds: f64| !(0.0..1e11).contains(&seconds);
+                !UNBOUNDED.contains(text) && !text.parse::<f64>().is_ok_and(is_extreme)
+            };
+            let text = self.text(name).filter(is_bounded);
             text.map_or(Ok(Time(default)), |text| parse_time(name, text, entropy::now()))
         };
         let (start, end) = (time("start", 0)?, time("end", TIME_MAX)?);

@@ -178,6 +178,7 @@ fn show_config(defaults: bool, file: Option<&Path>, format: Format) -> anyhow::R
     }
     let mut config = Config::read(file)?;
     config.history.url = config.history.url.as_deref().map(novacron_history::Database::redact_url);
+    config.metrics.redact();
     let text = toml::to_string(&config)?;
     let mut value = serde_json::to_value(&config)?;
     // Scripts may still read the section by its deprecated name.

@@ -42,8 +42,7 @@ impl Selected {
     }
 
     pub(crate) fn add(&mut self, labels: Labels, chunks: Vec<Chunk>) {
-        // A series without samples counts too, so that limits also bound the number of series.
-        self.sample_count += chunks.iter().map(|chunk| chunk.count).sum::<usize>().max(1);
+        self.sample_count += chunks.iter().map(|chunk| chunk.count).sum::<usize>();
         self.series.entry(labels).or_default().chunks.extend(chunks);
     }
 
@@ -85,9 +84,10 @@ impl Selected {
         });
     }
 
-    /// The number of samples, including some next to the selected period.
+    /// The number of samples, including some next to the selected period. Each series counts as at
+    /// least one, so that a limit also bounds a list of labels.
     pub fn sample_count(&self) -> usize {
-        self.sample_count
+        self.sample_count.max(self.series.len())
     }
 
     pub fn labels(&self) -> impl Iterator<Item = &Labels> {

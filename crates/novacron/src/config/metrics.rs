@@ -82,6 +82,20 @@ impl Metrics {
         Ok(headers)
     }
 
+    /// Removes credentials, for printing.
+    pub fn redact(&mut self) {
+        for text in [&mut self.remote_write_url, &mut self.remote_query_url].into_iter().flatten() {
+            if let Ok(mut url) = Url::parse(text) {
+                let _ = (url.set_username(""), url.set_password(None));
+                url.set_query(None);
+                *text = url.into();
+            }
+        }
+        for value in self.remote_headers.values_mut() {
+            "(hidden)".clone_into(value);
+        }
+    }
+
     pub(super) fn check(&self) -> Result<()> {
         if !(1..=60).contains(&self.scrape_interval().as_secs()) {
             bail!("[metrics] scrape_interval must be a number of seconds from 1 to 60");
@@ -113,6 +127,16 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use crate::config::Config;
+
+    #[test]
+    fn printed_settings_have_no_credentials() {
+        let text = "[metrics]\nremote_write_url = 'https://u:secret@host/write?key=secret'\n\
+            remote_headers = { Authorization = 'secret' }";
+        let mut metrics = Config::parse(text).unwrap().metrics;
+        metrics.redact();
+        let printed = toml::to_string(&metrics).unwrap();
+        assert!(printed.contains("https://host/write") && !printed.contains("secret"), "{printed}");
+    }
 
     #[test]
     fn an_invalid_setting_is_named() {

@@ -9,6 +9,7 @@ use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
 use novacron_model::{Member, Node, Vm};
 use novacron_raft::RaftStore;
 use novacron_store::{Snapshot, Store, object};
+use tokio::sync::Mutex;
 
 use super::LeaderFlag;
 
@@ -16,6 +17,8 @@ pub struct ClusterSeries {
     pub store: Arc<RaftStore>,
     pub is_leader: LeaderFlag,
     pub node: String,
+    /// The VM counts of a revision. Decoding all VMs at every scrape would be expensive.
+    pub vm_counts: Mutex<Option<(u64, Scrape)>>,
 }
 
 fn flag(holds: bool) -> f64 {
@@ -48,7 +51,14 @@ impl MetricSource for ClusterSeries {
         }
         if is_leader {
             self.write_nodes(&state, out).await;
-            write_vms(&state, out);
+            let (mut cached, revision) = (self.vm_counts.lock().await, state.revision());
+            if cached.as_ref().is_none_or(|(known, _)| *known != revision) {
+                let counts = tokio::task::spawn_blocking(move || count_vms(&state)).await;
+                *cached = counts.ok().map(|counts| (revision, counts));
+            }
+            if let Some((_, counts)) = &*cached {
+                out.merge(counts.clone());
+            }
         }
     }
 }
@@ -81,7 +91,8 @@ impl ClusterSeries {
     }
 }
 
-fn write_vms(state: &Snapshot, out: &mut Scrape) {
+fn count_vms(state: &Snapshot) -> Scrape {
+    let mut out = Scrape::default();
     let (mut counts, mut pending) = (BTreeMap::<(String, String), usize>::new(), 0);
     for vm in object::list::<Vm>(state, None) {
         let project = vm.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -94,4 +105,5 @@ fn write_vms(state: &Snapshot, out: &mut Scrape) {
         out.gauge("novacron_vms", "VMs by project and state.", &labels, count(*vms));
     }
     out.gauge("novacron_scheduler_pending_vms", "VMs that wait for a node.", &[], count(pending));
+    out
 }

@@ -18,7 +18,7 @@ use novacron_model::{Code, Error, Member, Node, Object, Project, Result, Time};
 use novacron_store::{Store, object};
 use novacron_tsdb::promql::{self, Limits, Plan, ValueType};
 use novacron_tsdb::{Condition, Labels, Matcher, Selected, Selection};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
 use super::external::ExternalServer;
@@ -41,8 +41,8 @@ pub struct ClusterQuery {
     external: Option<ExternalServer>,
     timeout: Duration,
     max_samples: usize,
-    tenant_slots: Semaphore,
-    cluster_slots: Semaphore,
+    tenant_slots: Arc<Semaphore>,
+    cluster_slots: Arc<Semaphore>,
 }
 
 /// The projects that a query may read, by name; `None` for all series.
@@ -61,8 +61,8 @@ impl ClusterQuery {
             external: ExternalServer::new(settings)?,
             timeout: Duration::from_secs(settings.query_timeout),
             max_samples: settings.query_max_samples,
-            tenant_slots: Semaphore::new(CONCURRENT_QUERIES),
-            cluster_slots: Semaphore::new(CONCURRENT_QUERIES),
+            tenant_slots: Arc::new(Semaphore::new(CONCURRENT_QUERIES)),
+            cluster_slots: Arc::new(Semaphore::new(CONCURRENT_QUERIES)),
         })
     }
 
@@ -74,9 +74,12 @@ impl ClusterQuery {
         Some(found.map(|project| (project.meta.name.clone(), project)).collect())
     }
 
-    async fn slot(&self, scope: &Scope, deadline: Instant) -> Result<SemaphorePermit<'_>> {
+    async fn slot(&self, scope: &Scope, deadline: Instant) -> Result<OwnedSemaphorePermit> {
         let slots = if scope.is_some() { &self.tenant_slots } else { &self.cluster_slots };
-        let permit = timeout_at(deadline.into(), slots.acquire()).await.ok().and_then(Result::ok);
+        let permit = timeout_at(deadline.into(), slots.clone().acquire_owned())
+            .await
+            .ok()
+            .and_then(Result::ok);
         permit
             .ok_or_else(|| Error::unavailable("too many metrics queries are running").hint("retry"))
     }
@@ -146,9 +149,10 @@ impl MetricsQuery for ClusterQuery {
     async fn query(&self, query: Query) -> Result<QueryResult> {
         let deadline = Instant::now() + query.timeout.unwrap_or(self.timeout).min(self.timeout);
         let scope = self.scope(&query.projects);
-        let _slot = self.slot(&scope, deadline).await?;
+        let slot = self.slot(&scope, deadline).await?;
         let parsed = query.clone();
-        let plan = blocking(move || plan(&parsed)).await?;
+        // Work on another thread goes on if the client disconnects, so it holds the slot.
+        let (plan, slot) = blocking(move || Ok((plan(&parsed)?, slot))).await?;
         if let Some(external) = &self.external {
             return external.query(&query, &scope, deadline).await;
         }
@@ -169,7 +173,7 @@ impl MetricsQuery for ClusterQuery {
         }
         let limits =
             Limits { max_samples: self.max_samples, deadline: Some(deadline), ..Limits::default() };
-        let outcome = blocking(move || plan.evaluate(&data, limits)).await?;
+        let (outcome, _slot) = blocking(move || Ok((plan.evaluate(&data, limits)?, slot))).await?;
         let point =
             |sample: &novacron_tsdb::Sample| Point { time: Time(sample.time), value: sample.value };
         let series = outcome.series.into_iter();

@@ -37,7 +37,13 @@ pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
     }
     if let Role::Replica { store, .. } = &node.role {
         let (store, is_leader) = (store.clone(), metrics.leader_flag());
-        metrics.register(Arc::new(ClusterSeries { store, is_leader, node: name.clone() }));
+        let vm_counts = tokio::sync::Mutex::default();
+        metrics.register(Arc::new(ClusterSeries {
+            store,
+            is_leader,
+            node: name.clone(),
+            vm_counts,
+        }));
     }
     let interval = i64::try_from(node.config.metrics.scrape_interval().as_millis()).unwrap_or(1000);
     Some(Arc::new(Scraper { metrics, node: name, interval }))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use novacron_tsdb::promql::{Limits, Outcome, Plan};
-use novacron_tsdb::{Labels, Options, Store};
+use novacron_tsdb::{Labels, Options, Selection, Store};
 use tempfile::TempDir;
 
 const MINUTE: i64 = 60_000;
@@ -259,4 +259,14 @@ fn the_series_limit_drops_only_new_series() {
     let values = vec![series("another", 1), series("cpu_total", 60), series("load", 1)];
     store.append(START + MINUTE, values).unwrap();
     assert_eq!((count(&store), store.stats().series, store.stats().dropped_samples), (2, 2, 1));
+}
+
+#[test]
+fn a_list_of_labels_counts_each_series_once() {
+    let dir = directory();
+    let store = open(dir.path(), Options::default());
+    record(&store, 0..500);
+    let selection = Selection { labels_only: true, ..Selection::all(0, i64::MAX) };
+    assert_eq!(store.select(&selection, 2).unwrap().labels().count(), 2);
+    assert!(store.select(&selection, 1).is_err());
 }
