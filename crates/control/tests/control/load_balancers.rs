@@ -70,6 +70,15 @@ fn a_stopping_vm_is_serving_until_the_proxy_has_drained_it() {
 }
 
 #[test]
+fn a_vm_does_not_wait_for_a_proxy_that_has_never_started() {
+    let mut world = shop();
+    report(&mut world, false, Some(&Error::conflict("port 8080 is in use")));
+    world.set::<Vm>("web", &json!({"run": "stopped"})).unwrap();
+    world.run_control_loop();
+    assert_eq!(is_serving(&world), Some(false));
+}
+
+#[test]
 fn a_relabelled_vm_is_drained_and_then_removed() {
     let mut world = shop();
     set_tier(&mut world, "web", "db");

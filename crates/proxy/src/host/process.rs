@@ -45,6 +45,9 @@ impl Launcher for SelfLauncher {
 /// first enters its empty working directory and becomes `user`. `trim` returns free memory to the
 /// operating system.
 pub fn run(user: u32, trim: fn()) -> io::Result<()> {
+    // SAFETY: this process has opened nothing yet. The call closes what the daemon has inherited
+    // from its own parent; kernels before 5.9 lack it.
+    unsafe { libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32) };
     // Both are cosmetic, or fail only if the process already leads a session.
     let _ = std::fs::write("/proc/self/comm", NAME);
     let _ = rustix::process::setsid();

@@ -51,10 +51,31 @@ fn the_kernel_drops_denied_sources_on_the_listeners_ports_only() {
         assert!(output("nft", &["list", "ruleset"]).contains(" expires "));
         Firewall::new("test", proxy.directory.path()).remove().unwrap();
         assert_eq!(output("nft", &["list", "ruleset"]), "");
+    });
+}
 
-        std::fs::write("/proc/sys/net/ipv4/tcp_syncookies", "0").unwrap();
+#[test]
+fn half_open_connections_do_not_lock_clients_out() {
+    in_namespace(async || {
+        let settings = [("core/somaxconn", "64"), ("ipv4/tcp_syncookies", "0")];
+        for (name, value) in settings {
+            std::fs::write(format!("/proc/sys/net/{name}"), value).unwrap();
+        }
+        let target = Target::start("a").await;
+        let proxy = Proxy::start("http", &[target.address], |_| {}).await;
+        // This source never sees a response, so its connections stay half-open.
+        let chain = "chain input { type filter hook input priority 0; ip daddr 127.0.0.9 drop; }";
+        output("nft", &[&format!("table ip test {{ {chain}; }}")]);
+        for _ in 0..500 {
+            let attempt = tokio::time::timeout(Duration::ZERO, connect_from(9, proxy.address));
+            assert!(attempt.await.is_err());
+        }
+        let attempt = connect_from(1, proxy.address);
+        assert!(tokio::time::timeout(Duration::from_millis(300), attempt).await.is_err());
         enable_syn_cookies().unwrap();
-        assert_eq!(std::fs::read_to_string("/proc/sys/net/ipv4/tcp_syncookies").unwrap(), "1\n");
+        let served = tokio::time::timeout(TIMEOUT, spread(proxy.address, 3)).await;
+        assert_eq!(served.unwrap(), "aaa");
+        assert!(output("ss", &["-tn", "state", "syn-recv"]).lines().count() > 60);
     });
 }
 

@@ -156,9 +156,12 @@ async fn no_request_fails_during_twenty_reloads_restarts_and_upgrades() {
         proxy.restart_daemon(["a", "b", "b", "a"][round % 4]);
         proxy.set_mode(round % 2, "disabled");
         proxy.until("the drain", |status| status.targets[round % 2].active == 0).await;
-        proxy.set_mode(round % 2, "active");
+        let restarting = &[&a, &b][round % 2].is_broken;
+        restarting.store(true, Relaxed);
         let before = proxy.status().counters.responses[1];
         proxy.until("traffic", |status| status.counters.responses[1] > before + 20).await;
+        restarting.store(false, Relaxed);
+        proxy.set_mode(round % 2, "active");
     }
     stop.store(true, Relaxed);
     for client in clients {

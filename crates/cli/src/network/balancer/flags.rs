@@ -157,9 +157,22 @@ impl SpecFlags {
         }
         let pairs = self.certificate.iter().zip(&self.key);
         pairs
-            .map(|(chain, key)| Ok(json!({"chain": read_text(chain)?, "key": read_text(key)?})))
+            .map(|(chain, key)| {
+                Ok(json!({"chain": without_keys(&read_text(chain)?), "key": read_text(key)?}))
+            })
             .collect()
     }
+}
+
+/// Removes the private keys from PEM text, so that one file can serve as chain and as key.
+fn without_keys(pem: &str) -> String {
+    let mut is_in_key = false;
+    let is_kept = |line: &&str| {
+        let is_boundary = line.contains("PRIVATE KEY-----");
+        is_in_key ^= is_boundary;
+        !is_in_key && !is_boundary
+    };
+    pem.split_inclusive('\n').filter(is_kept).collect()
 }
 
 /// A listener keeps its other options if its protocol and port stay the same.
@@ -216,6 +229,12 @@ mod tests {
         let spec: LoadBalancerSpec = novacron_model::strict::decode(spec.clone()).unwrap();
         spec.check().unwrap();
         spec
+    }
+
+    #[test]
+    fn a_private_key_in_the_certificate_file_is_not_sent_as_the_chain() {
+        let key = "-----BEGIN EC PRIVATE KEY-----\nsecret\n-----END EC PRIVATE KEY-----\n";
+        assert_eq!(without_keys(&format!("first\n{key}second\n")), "first\nsecond\n");
     }
 
     #[test]

@@ -56,9 +56,12 @@ pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     }
     let is_unchanged = balancer.status.selection.is_some() && targets == previous.targets;
     let report = balancer.status.current_report();
+    let has_no_proxy = balancer.status.node().is_none()
+        || report.is_some_and(|it| it.error.is_some() && it.pid.is_none());
     let report = report.filter(|it| is_unchanged && it.selection_version == previous.version);
     let is_drained = |target: &Target| {
-        report.is_some_and(|it| it.targets.iter().any(|it| it.id == target.id && it.drained))
+        has_no_proxy
+            || report.is_some_and(|it| it.targets.iter().any(|it| it.id == target.id && it.drained))
     };
     for (vm_key, vm, stored, range, ports) in members {
         let own = &targets[range];
