@@ -229,17 +229,17 @@ fn configure(
 
 /// Passes bridged packets through connection tracking, in this namespace only.
 fn enable_bridge_conntrack(namespace: &Namespace) -> Result<()> {
-    for (module, proof) in [("br_netfilter", "bridge"), ("nf_conntrack", "nf_conntrack_max")] {
-        if !Path::new("/proc/sys/net").join(proof).exists() {
-            Namespace::HOST.run("modprobe", &[module], "")?;
-        }
-    }
-    namespace.sysctl(&[
+    let settings = [
         ("bridge/bridge-nf-call-iptables", "1"),
         ("bridge/bridge-nf-call-ip6tables", "1"),
         // A node sees only part of a connection whose guest migrates.
         ("netfilter/nf_conntrack_tcp_be_liberal", "1"),
-    ])
+    ];
+    if namespace.sysctl(&settings).is_ok() {
+        return Ok(());
+    }
+    Namespace::HOST.run("modprobe", &["--all", "br_netfilter", "nf_conntrack"], "")?;
+    namespace.sysctl(&settings)
 }
 
 fn link_names(namespace: &Namespace) -> Result<Vec<String>> {
