@@ -27,8 +27,8 @@ pub struct DeleteArgs {
     #[arg(short, long)]
     pub yes: bool,
 
-    /// Power off and delete a running VM, or delete a provider with its users; no effect on other
-    /// kinds
+    /// Power off and delete a running VM, delete a provider with its users, or forget a backup and
+    /// keep its data; no effect on other kinds
     #[arg(long)]
     pub force: bool,
 

@@ -273,7 +273,7 @@ impl Writer<'_> {
     }
 }
 
-fn address_row(network: Uuid, ip: Ipv4Addr) -> Row {
+pub(crate) fn address_row(network: Uuid, ip: Ipv4Addr) -> Row {
     row(ADDRESS, &format!("{network}/{ip}"))
 }
 

@@ -5,7 +5,7 @@ use novacron_control::cluster::maintenance;
 use novacron_control::compute::vm;
 use novacron_model::compute::vm::Run;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Backup, Node, Result, Vm, Volume};
+use novacron_model::{Backup, Network, Node, Result, Vm, Volume};
 use serde_json::{Value, from_value, json};
 use uuid::Uuid;
 
@@ -96,6 +96,24 @@ fn a_zone_that_no_node_has_becomes_a_preference() {
     site.settle();
     assert_eq!(site.world.outcome(task), "succeeded");
     assert!(site.world.get::<Vm>("copy").spec.on.unwrap().preferred);
+}
+
+#[test]
+fn a_copy_does_not_take_the_fixed_address_of_the_original() {
+    let mut site = Site::new(&["web"]);
+    let network = json!({"kind": "managed", "subnet": "10.1.0.0/24"});
+    site.world.create::<Network>("app", network).unwrap();
+    site.world.set::<Vm>("web", &json!({"nics": [{"network": "app", "ip": "10.1.0.50"}]})).unwrap();
+    back_up(&mut site.world, "one").unwrap();
+    site.settle();
+    let address_of = |world: &mut World, name: &str| {
+        restore_one(world, json!({"name": name})).unwrap();
+        world.get::<Vm>(name).spec.nics.unwrap()[0].ip.map(|ip| ip.to_string())
+    };
+    assert_eq!(address_of(&mut site.world, "copy"), None);
+    site.world.set::<Vm>("web", &json!({"nics": []})).unwrap();
+    site.settle();
+    assert_eq!(address_of(&mut site.world, "replacement").as_deref(), Some("10.1.0.50"));
 }
 
 #[test]

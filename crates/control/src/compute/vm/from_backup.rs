@@ -9,7 +9,8 @@ use novacron_model::compute::vm::{Disk, Ha, VmNodeSelector, VmSpec, VmStatus};
 use novacron_model::request::DraftMeta;
 use novacron_model::task::{Action, LogLine};
 use novacron_model::{
-    Backup, DeviceClass, Error, Group, Image, Name, Node, Object, Result, Task, Vm, key, network,
+    Backup, DeviceClass, Error, Group, Image, Name, Network, Node, Object, Result, Task, Vm, key,
+    network,
 };
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
@@ -19,6 +20,7 @@ use super::{check, disks, ha, hardware, ports, schedule};
 use crate::admission::{ProjectRef, Request};
 use crate::backup::boot_test;
 use crate::backup::restore::RestoreSource;
+use crate::network::port::address_row;
 use crate::{reference, task};
 
 /// Adds the VM and its volumes to `txn`, and returns its task.
@@ -47,6 +49,7 @@ pub(crate) fn create_from_backup(
     resolve_boot_image(state, txn, &project, &spec)?;
     connect_nics(&mut spec, source.body)?;
     let mut log = drop_missing_references(state, &project, &mut spec)?;
+    log.extend(drop_unavailable_addresses(state, &project, &mut spec)?);
     log.extend(drop_unavailable_macs(state, &project, &mut spec));
     log.extend(drop_unavailable_ports(state, &project, &mut spec));
     let rows = hardware::rows(state, txn, &project, &mut spec, None)?;
@@ -161,6 +164,30 @@ fn drop_missing_references(
         match object::get::<Image>(state, Some(project.uid), name.as_str())? {
             Some(_) => cdrom.image = Some(name),
             None => log.push(format!("image \"{name}\" does not exist; its drive is empty")),
+        }
+    }
+    Ok(log)
+}
+
+/// Drops the fixed addresses that another VM has, or that do not fit the NIC's network.
+fn drop_unavailable_addresses(
+    state: &Snapshot,
+    project: &ProjectRef,
+    spec: &mut VmSpec,
+) -> Result<Vec<String>> {
+    let mut log = Vec::new();
+    for nic in spec.nics.iter_mut().flatten() {
+        let Some((ip, name)) = nic.ip.zip(nic.network.as_ref()) else { continue };
+        let Some(found) = object::get::<Network>(state, Some(project.uid), name.as_str())? else {
+            continue;
+        };
+        let (index, value) = address_row(found.meta.uid, ip);
+        if !found.spec.is_filtered()
+            || found.spec.subnet.is_some_and(|subnet| !subnet.contains(ip))
+            || !state.indexed(&index, &value, "").is_empty()
+        {
+            log.push(format!("{ip} is not available on network \"{name}\"; the NIC gets another"));
+            nic.ip = None;
         }
     }
     Ok(log)
