@@ -19,7 +19,7 @@ pub fn create_vm(daemon: &Daemon, directory: &Path, more: &[&str]) -> Vec<u8> {
     content
 }
 
-fn packs(vault: &Path) -> Vec<PathBuf> {
+pub fn packs(vault: &Path) -> Vec<PathBuf> {
     let namespaces = vault.join("namespaces");
     let packs = namespaces.join(&list_dir(&namespaces)[0]).join("packs");
     list_dir(&packs).iter().map(|name| packs.join(name)).collect()

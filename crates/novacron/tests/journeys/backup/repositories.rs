@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::fixture::{assert_same, back_up, create_repository, volume_content};
-use super::recovery::create_vm;
+use super::recovery::{create_vm, packs};
 use crate::identity::tenants::split_args;
 use crate::node::disk_full::SmallDisk;
 use crate::support::daemon::{Daemon, list_dir};
@@ -24,6 +24,8 @@ fn a_full_repository_fails_the_backup_and_can_still_be_pruned() {
     assert_same(&volume_content(&daemon, "copy-root"), &content, "from a full repository");
     daemon.run(&["backup", "delete", "one", "two", "three", "--yes"]);
     daemon.run(&["backup", "prune", "--grace", "0s"]);
+    assert!(packs(&small.0.join("vault")).is_empty());
+    small.free_space();
     back_up(&daemon, "four");
 }
 
