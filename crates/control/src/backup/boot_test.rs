@@ -106,6 +106,10 @@ pub(crate) fn adapt_definition(
         (spec.protected, spec.snapshots) = (false, None);
         spec.groups.clear();
         spec.devices.clear();
+        // An installer that was left in a drive would boot in place of a broken disk.
+        for cdrom in &mut spec.cdroms {
+            cdrom.image = None;
+        }
     }
 }
 

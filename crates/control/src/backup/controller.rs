@@ -191,6 +191,18 @@ impl<'a> Controller<'a> {
     }
 }
 
+/// Limits the policies or plans of a project, because each causes periodic work on the leader.
+pub(super) fn check_count<K: Kind>(request: &Request<'_>) -> Result<()> {
+    const COUNT_MAX: usize = 64;
+    if object::list::<K>(request.state, request.scope::<K>()).len() < COUNT_MAX {
+        return Ok(());
+    }
+    let kind = K::DESCRIPTOR.display_name;
+    Err(Error::conflict(format!(
+        "the project cannot have another {kind}: the limit is {COUNT_MAX}"
+    )))
+}
+
 pub(super) fn with_task(admitted: Admitted) -> Result<(Txn, Uuid)> {
     let task = admitted.task.ok_or_else(|| Error::internal("the request has no task"))?;
     Ok((admitted.txn, task))

@@ -15,7 +15,7 @@ use novacron_model::{DrPlan, Error, Object, Repository, Result, Seconds, Task, T
 use novacron_store::{Snapshot, Txn, object};
 
 use super::boot_test;
-use super::controller::Controller;
+use super::controller::{Controller, check_count};
 use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, require_unchanged,
     require_unchanged_record,
@@ -37,6 +37,7 @@ impl Resource for DrPlan {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        check_count::<Self>(request)?;
         let rows = resolve_spec(request, &mut txn, &draft.spec)?;
         let plan = Object::<Self> { meta, spec: draft.spec, status: DrPlanStatus::default() };
         request.put_new(&mut txn, &plan, rows)?;

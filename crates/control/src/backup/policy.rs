@@ -21,10 +21,11 @@ use novacron_model::{
 };
 use novacron_store::{Snapshot, Txn, object};
 
-use super::controller::Controller;
+use super::controller::{Controller, check_count};
 use super::{boot_test, check_bandwidth};
 use crate::admission::{
-    Admitted, ProjectRef, Request, Resource, require_unchanged, require_unchanged_record,
+    Admitted, ProjectRef, Request, Resource, immutable_field, require_unchanged,
+    require_unchanged_record,
 };
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
@@ -42,6 +43,7 @@ impl Resource for BackupPolicy {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let (mut txn, mut spec) = (Txn::new(), draft.spec);
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        check_count::<Self>(request)?;
         let rows = resolve_spec(request, &mut txn, &mut spec)?;
         let policy = Object::<Self> { meta, spec, status: BackupPolicyStatus::default() };
         request.put_new(&mut txn, &policy, rows)?;
@@ -53,6 +55,10 @@ impl Resource for BackupPolicy {
         old: &Object<Self>,
         mut new: Object<Self>,
     ) -> Result<Admitted> {
+        // Nothing would scrub or prune the data under the old key.
+        if old.spec.key != new.spec.key {
+            return Err(immutable_field("spec.key").hint("create another policy"));
+        }
         let mut txn = Txn::new();
         let rows = resolve_spec(request, &mut txn, &mut new.spec)?;
         request.put_changed(&mut txn, old, &new, Some(rows))?;

@@ -135,3 +135,24 @@ fn a_run_can_use_the_backups_from_before_an_incident() {
         assert_eq!(used.as_str(), expected);
     }
 }
+
+#[test]
+fn a_fixed_address_is_kept_only_on_a_network_that_has_it_free() {
+    let mut site = site();
+    for (name, subnet) in [("lan", "10.1.0.0/24"), ("far", "10.2.0.0/24")] {
+        site.world.create::<Network>(name, json!({"kind": "managed", "subnet": subnet})).unwrap();
+    }
+    let nics = json!({"nics": [{"network": "lan", "ip": "10.1.0.50"}]});
+    site.world.set::<Vm>("db", &nics).unwrap();
+    site.settle();
+    site.world.create::<Backup>("fixed", json!({"vm": "db", "repository": "vault"})).unwrap();
+    site.settle();
+    assert_eq!(run(&mut site, DrMode::Test), "succeeded", "the original still has the address");
+    for (target, expected) in [("lan", Some([10, 1, 0, 50].into())), ("far", None)] {
+        let change = json!({"networks": [{"from": "lan", "to": target}]});
+        site.world.set::<DrPlan>("shop", &change).unwrap();
+        lose_vms(&mut site, &["db", "web"]);
+        assert_eq!(run(&mut site, DrMode::Failover), "succeeded");
+        assert_eq!(site.world.get::<Vm>("db").spec.nics.unwrap()[0].ip, expected);
+    }
+}
