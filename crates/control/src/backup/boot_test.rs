@@ -234,7 +234,7 @@ fn judge(
             Code::Unavailable | Code::StorageFull => inconclusive(error.message),
             _ => failed(error.message),
         },
-        (Some(_), VmState::Failed) => failed(format!("the guest crashed: {reason}")),
+        (Some(_), VmState::Failed) => failed(reason.to_owned()),
         (Some(_), VmState::Stopped) => failed("the guest stopped before it was up".to_owned()),
         (_, VmState::Pending) if is_past(timeout) => {
             inconclusive(format!("no node can run the VM: {reason}"))

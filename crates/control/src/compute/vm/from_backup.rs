@@ -71,6 +71,7 @@ pub(crate) fn create_from_backup(
     check_spec(state, &project, &spec, &disks)?;
     let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
     request.put_new(txn, &vm, rows)?;
+    crate::network::port::sync(state, txn, &project, &vm)?;
     attach_all(request, txn, &project, &vm, disks)?;
     let task = task::begin(request, txn, Action::Create, &vm, 0)?;
     source.begin(request, txn, task, &targets)?;
