@@ -83,6 +83,7 @@ impl Pipeline {
         if bytes > MAX_TXN_BYTES {
             return CommitResult::Done(Err(CommitError::TooLarge { bytes, max: MAX_TXN_BYTES }));
         }
+        let started = std::time::Instant::now();
         let (reply, receiver) = oneshot::channel();
         let first = {
             let mut queue = self.lock();
@@ -96,7 +97,9 @@ impl Pipeline {
         if first {
             self.propose();
         }
-        receiver.await.unwrap_or_else(|_| unknown(self.failure().unwrap_or_default()))
+        let result = receiver.await;
+        metrics::histogram!("novacron_raft_commit_seconds").record(started.elapsed());
+        result.unwrap_or_else(|_| unknown(self.failure().unwrap_or_default()))
     }
 
     /// Stops accepting transactions and waits until all accepted ones have a result.

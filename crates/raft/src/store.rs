@@ -256,10 +256,7 @@ impl RaftStore {
             Ok(proposal) => proposal,
             Err(error) => return done(Err(CommitError::Unknown(error.to_string()))),
         };
-        let started = std::time::Instant::now();
-        let result = self.pipeline.commit(proposal).await;
-        metrics::histogram!("novacron_raft_commit_seconds").record(started.elapsed());
-        match result {
+        match self.pipeline.commit(proposal).await {
             batch::CommitResult::Done(outcome) => done(outcome),
             batch::CommitResult::NotLeader(_) => CommitResponse::NotLeader,
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use novacron_control::compute::capacity;
 use novacron_model::cluster::node::NodeState;
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
 use novacron_model::{Member, Node, Vm};
@@ -67,7 +68,8 @@ impl ClusterSeries {
     async fn write_nodes(&self, state: &Snapshot, out: &mut Scrape) {
         let nodes = object::list::<Node>(state, None);
         for node in &nodes {
-            let (labels, allocated) = ([("node", node.name())], &node.status.allocated);
+            let labels = [("node", node.name())];
+            let allocated = capacity::allocated(state, node.name());
             let up = flag(is_up(node.status.state));
             out.gauge("novacron_node_up", "Whether the node renews its lease.", &labels, up);
             let (help, cpus) = ("CPUs reserved by VMs.", float(allocated.cpu.0) / 1000.0);
