@@ -16,6 +16,7 @@ export type KindName =
   | 'repository' | 'backup' | 'backup-key' | 'backup-job' | 'backup-policy' | 'boot-test' | 'dr-plan'
   | 'alert' | 'alert-rule' | 'alert-route' | 'silence' | 'dashboard'
   | 'model'
+  | 'template' | 'scaling-group'
   | 'organization' | 'role' | 'grant' | 'quota' | 'provider' | 'profile' | 'device-class'
 
 /** An empty set of labels is left out. */
@@ -95,6 +96,11 @@ export type BackupPolicy = Obj<Sent<S['BackupPolicySpec']>, Sent<S['BackupPolicy
 export type BootTest = Obj<Sent<S['BootTestSpec']>, Sent<S['BootTestStatus']>>
 export type DrPlan = Obj<Sent<S['DrPlanSpec']>, Sent<S['DrPlanStatus']>>
 
+export type Template = Obj<Sent<S['TemplateSpec']>, Sent<S['TemplateStatus']>>
+export type ScalingGroup = Obj<Sent<S['ScalingGroupSpec']>, Sent<S['ScalingGroupStatus']>>
+export type ScalingSimulation = S['ScalingSimulation']
+export type ImportPlan = S['ImportPlan']
+
 export type MetricSample = S['Figure']
 export type Metrics = S['Figures']
 export type MetricSummary = S['FigureSummary']
@@ -166,6 +172,8 @@ export interface Kinds {
   'backup-policy': BackupPolicy
   'boot-test': BootTest
   'dr-plan': DrPlan
+  template: Template
+  'scaling-group': ScalingGroup
   group: Group
   task: Task
   alert: Alert

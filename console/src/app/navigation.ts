@@ -4,6 +4,7 @@ import {
   Bell, ChartLine,
   Split,
   TrendingUp,
+  TrendingUp,
 } from 'lucide-react'
 
 export interface NavPage {
@@ -43,7 +44,11 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
     group(
       'Compute',
       single(Monitor, { to: `${base}/vms`, label: 'VMs', key: 'v', keywords: 'virtual machines instances snapshots live migration migrate' }),
-      single(Disc3, { to: `${base}/images`, label: 'Images', key: 'i', keywords: 'iso templates catalog' }),
+      single(Disc3, { to: `${base}/images`, label: 'Images', key: 'i', keywords: 'iso catalog' }),
+      tabs('Auto-scaling', TrendingUp, [
+        { to: `${base}/scaling-groups`, label: 'Scaling groups', keywords: 'autoscaling warm pool rollout' },
+        { to: `${base}/templates`, label: 'Templates', keywords: 'versions' },
+      ]),
       single(Group, { to: `${base}/groups`, label: 'Placement groups', key: 'g', keywords: 'anti-affinity affinity' }),
       single(Zap, { to: '/profiles', label: 'Performance profiles', system: true, keywords: 'tuning huge pages io_uring ksm' }),
       single(Cpu, { to: '/device-classes', label: 'Device classes', system: true, keywords: 'gpu pci usb passthrough vfio sr-iov' }),

@@ -56,6 +56,13 @@ const STYLES: Record<string, StateStyle> = {
   silenced: { tone: 'idle', shape: 'pause' },
   resolved: { tone: 'ok', shape: 'check' },
   enabled: { tone: 'ok', shape: 'dot' },
+  steady: { tone: 'ok', shape: 'dot' },
+  scaling: { tone: 'busy', shape: 'spin' },
+  updating: { tone: 'busy', shape: 'spin' },
+  blocked: { tone: 'warn', shape: 'alert' },
+  halted: { tone: 'bad', shape: 'alert' },
+  serving: { tone: 'ok', shape: 'dot' },
+  warm: { tone: 'idle', shape: 'pause' },
   in_progress: { tone: 'busy', shape: 'spin' },
 }
 

@@ -25,6 +25,10 @@ export function refHref(ref: ObjectRef): string | undefined {
       return `${base}/dr-plans/${ref.name}`
     case 'alert':
       return `${base}/alerts`
+    case 'template':
+      return `${base}/templates?q=${ref.name}`
+    case 'scaling-group':
+      return `${base}/scaling-groups/${ref.name}`
     case 'node':
       return `/nodes/${ref.name}`
     case 'pool':

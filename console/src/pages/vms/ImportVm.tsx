@@ -1,5 +1,5 @@
 // Imports an exported VM from a file or URL.
-import { useNavigate } from '@tanstack/react-router'
+import { Link, useNavigate } from '@tanstack/react-router'
 import { useEffect, useRef, useState } from 'react'
 import { useList } from '../../api/queries'
 import type { UploadState } from '../../api/upload'
@@ -38,6 +38,9 @@ export function ImportVm({ project, onClose }: { project: string; onClose: () =>
     <FormDialog title="Import a VM" submit="Import" disabled={!source || !image || clash !== undefined} onSubmit={submit} onClose={onClose}>
       {(problem) => (
         <>
+          <p className="text-dim">
+            For a VM from VMware, Proxmox or libvirt, <Link to="/p/$project/import" params={{ project }} className="link">review its hardware first</Link>.
+          </p>
           <FileField hint="A VM export (tar) or an OVA. It is kept as an image that backs the VM’s disks" onFile={setFile} />
           <TextField
             label="or URL" type="url" value={url} disabled={file !== undefined} placeholder="https://…/web.tar" error={errorAt(problem, 'spec.source')}

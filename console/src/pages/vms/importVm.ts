@@ -35,7 +35,7 @@ function requireVmExport(image: Image, source: string): Image {
 
 const POLL_MS = 500
 
-async function untilReady(project: string, name: string, signal: AbortSignal): Promise<Image> {
+export async function untilReady(project: string, name: string, signal: AbortSignal): Promise<Image> {
   for (;;) {
     const image = await fetchObject('image', project, name, signal).catch((error: unknown) => {
       if (asProblem(error).status === 404) return undefined

@@ -1,0 +1,17 @@
+import { expect, test } from 'vitest'
+import { asOneFile } from '../images/archive'
+import { matchingName, readDefinition, withExtents } from './files'
+
+test('the descriptor of an OVA is found behind a disk', async () => {
+  const archive = asOneFile([new File(['disk'], 'a.vmdk'), new File(['<Envelope/>'], 'a.ovf')])
+  const definition = await readDefinition([new File([archive ?? ''], 'a.ova')])
+  expect([definition.text, definition.isArchive]).toEqual(['<Envelope/>', true])
+  await expect(readDefinition([new File(['x'.repeat(2000)], 'b.ova')])).rejects.toThrow('OVF descriptor')
+})
+
+test('a volume matches its exported file, and a VMDK needs its extents', async () => {
+  expect(matchingName([new File([], 'vm-1-disk-0.raw')], 'vm-1-disk-0')).toBe('vm-1-disk-0.raw')
+  const disk = new File(['RW 8 VMFS "os-flat.vmdk"\n'], 'os.vmdk')
+  await expect(withExtents(disk, [disk])).rejects.toThrow('os-flat.vmdk')
+  expect((await withExtents(disk, [disk, new File([new Uint8Array(4096)], 'os-flat.vmdk')])).size).toBeGreaterThan(4096)
+})

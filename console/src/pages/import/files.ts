@@ -1,0 +1,68 @@
+// Finds a VM's definition and disks among the files that the user has chosen.
+import { Problem } from '../../api/client'
+import { asOneFile } from '../images/archive'
+
+const BLOCK = 512
+const TEXT_BYTES_MAX = 800 << 10
+const ENTRIES_MAX = 4096
+/** Volumes of LVM, ZFS and Ceph have no extension until they are exported. */
+const EXTENSIONS = ['', '.qcow2', '.raw', '.img', '.vmdk']
+
+export interface Definition {
+  file: File
+  text: string
+  /** It is the descriptor inside an OVA. */
+  isArchive: boolean
+}
+
+const invalid = (message: string): Problem => new Problem({ status: 0, code: 'invalid', message })
+
+async function readText(blob: Blob): Promise<string> {
+  if (blob.size > TEXT_BYTES_MAX) throw invalid('the definition is larger than 800 KiB')
+  const bytes = new Uint8Array(await blob.arrayBuffer())
+  try {
+    return new TextDecoder(bytes[0] === 0xff ? 'utf-16le' : bytes[0] === 0xfe ? 'utf-16be' : 'utf-8', { fatal: true }).decode(bytes).replace(/\0+$/, '')
+  } catch {
+    return new TextDecoder('windows-1252').decode(bytes)
+  }
+}
+
+/** Skips over the disks of a tar archive without reading them. */
+async function descriptorOf(archive: File): Promise<Blob> {
+  for (let offset = 0, entries = 0; offset + BLOCK <= archive.size && entries < ENTRIES_MAX; entries++) {
+    const header = new Uint8Array(await archive.slice(offset, offset + BLOCK).arrayBuffer())
+    const field = (from: number, to: number): string => new TextDecoder().decode(header.subarray(from, to)).split('\0')[0] ?? ''
+    // Sizes from 8 GiB on are binary.
+    const size = header[124] === 0x80 ? header.subarray(125, 136).reduce((sum, byte) => sum * 256 + byte, 0) : Number.parseInt(field(124, 136), 8)
+    if (!(size >= 0)) break
+    const name = field(0, 100).split('/').at(-1) ?? ''
+    if (/\.ovf$/i.test(name) && !name.startsWith('._') && ['', '0'].includes(field(156, 157))) return archive.slice(offset + BLOCK, offset + BLOCK + size)
+    offset += BLOCK + Math.ceil(size / BLOCK) * BLOCK
+  }
+  throw invalid(`${archive.name} is not an uncompressed archive with an OVF descriptor`)
+}
+
+export async function readDefinition(files: File[]): Promise<Definition> {
+  const [file] = ['ova', 'ovf', 'vmx', 'conf', 'xml'].flatMap((extension) => files.filter(({ name }) => name.toLowerCase().endsWith(`.${extension}`)))
+  if (!file) throw invalid('none of the files ends in .ova, .ovf, .vmx, .conf or .xml')
+  const isArchive = /\.ova$/i.test(file.name)
+  return { file, isArchive, text: await readText(isArchive ? await descriptorOf(file) : file) }
+}
+
+/** The name of the chosen file that matches a disk's file name; empty if there is none. */
+export function matchingName(files: File[], wanted: string | null | undefined): string {
+  if (!wanted) return ''
+  return EXTENSIONS.map((extension) => wanted + extension).find((name) => files.some((file) => file.name === name)) ?? ''
+}
+
+/** The file to upload for a disk. A VMDK descriptor is packed together with its extents. */
+export async function withExtents(disk: File, files: File[]): Promise<File> {
+  const text = /\.vmdk$/i.test(disk.name) && disk.size <= TEXT_BYTES_MAX ? await disk.text() : ''
+  if (text.startsWith('KDMV')) return disk
+  const extents = [...text.matchAll(/^(?:RW|RDONLY)\s+\d+\s+\w+\s+"([^"]+)"/gm)].map(([, name = '']) => {
+    const extent = files.find((file) => file.name === name)
+    if (!extent) throw invalid(`${disk.name} needs the file ${name}; choose it too`)
+    return extent
+  })
+  return asOneFile([disk, ...new Set(extents)]) ?? disk
+}

@@ -1,0 +1,63 @@
+// Plans an import on the server, and carries it out: the disks become images, and the VM is created from them.
+import { createVm } from '../../api/actions'
+import { asProblem, request } from '../../api/client'
+import type { ImportPlan, Vm } from '../../api/types'
+import { previousUploadState, type UploadState } from '../../api/upload'
+import { commandLine } from '../backups/forms'
+import { sendImage } from '../images/sendImage'
+import { untilReady } from '../vms/importVm'
+
+export interface ImportForm {
+  name: string
+  /** `[SOURCE=]NETWORK`, separated by commas. */
+  networks: string
+  bus: string
+  model: string
+  pool: string
+  system: string
+  configuration: string
+  newMacs: boolean
+}
+
+/** A file that becomes an image. */
+export interface Upload {
+  file: File
+  image: string
+  /** The name of its disk. An OVA has all disks. */
+  disk?: string
+}
+
+const mappings = (form: ImportForm): string[] => form.networks.split(',').map((item) => item.trim()).filter(Boolean)
+
+export function planImport(project: string, definition: string, form: ImportForm, signal: AbortSignal): Promise<ImportPlan> {
+  const networks = mappings(form).map((item) => {
+    const at = item.lastIndexOf('=')
+    return at < 0 ? { to: item } : { from: item.slice(0, at).trim(), to: item.slice(at + 1).trim() }
+  })
+  const given = Object.entries({ name: form.name, disk_bus: form.bus, nic_model: form.model, pool: form.pool, system: form.system, configuration: form.configuration })
+  const body = { definition, networks, new_macs: form.newMacs, ...Object.fromEntries(given.filter(([, value]) => value)) }
+  return request<ImportPlan>('POST', `/v1/projects/${encodeURIComponent(project)}/vm-import-plans`, { body, signal })
+}
+
+export function importCommand(file: string, form: ImportForm): string {
+  return commandLine(['import', file, form.name], [
+    ...mappings(form).map((item): [string, string] => ['network', item]), ['disk-bus', form.bus], ['nic-model', form.model], ['new-macs', form.newMacs],
+    ['pool', form.pool], ['system', form.system], ['configuration', form.configuration],
+  ])
+}
+
+/** Reuses the image of an earlier attempt with the same file. */
+export async function uploadDisk(project: string, { file, image }: Upload, notify: (sending: UploadState) => void, signal: AbortSignal): Promise<void> {
+  try {
+    await sendImage(project, image, file, {}, notify, signal)
+  } catch (error) {
+    if (asProblem(error).code !== 'conflict' || (await previousUploadState(project, image, file, undefined)) !== 'ready') throw error
+  }
+  await untilReady(project, image, signal)
+}
+
+export function createImported(project: string, { name, spec }: ImportPlan, uploads: Upload[]): Promise<Vm> {
+  const imageOf = (disk?: string) => uploads.find((upload) => upload.disk === disk)?.image
+  const disks = spec.disks?.map((disk) => ({ ...disk, image: imageOf(disk.name) }))
+  return createVm(project, { meta: { name }, spec: { ...spec, image: imageOf(undefined), disks, run: 'stopped' } }, crypto.randomUUID())
+}
