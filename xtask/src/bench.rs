@@ -22,6 +22,7 @@ mod lists;
 mod memory;
 mod metrics;
 mod migration;
+mod network;
 mod placement;
 mod plain_qemu;
 mod proxy;
@@ -108,6 +109,7 @@ pub fn run(args: &Args) -> Result<()> {
     if wanted("failover") {
         failover::measure(&mut report)?;
     }
+    network::measure(&mut report, wanted)?;
     if wanted("tenants") {
         tenants::measure(&mut report)?;
     }
