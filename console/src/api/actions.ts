@@ -50,10 +50,6 @@ export const createVolume = (project: string, draft: VolumeDraft) => create<Volu
 
 export const createImage = (project: string, draft: ImageDraft) => create<Image>('image', project, draft)
 
-/** Creates a bridged network, or a user-mode network if `bridge` is omitted. */
-export const createNetwork = (project: string, name: string, bridge?: string) =>
-  create('network', project, { meta: { name }, spec: bridge === undefined ? { kind: 'user' } : { kind: 'bridge', bridge } })
-
 export const createGroup = (project: string, name: string, spec: GroupSpec) => create('group', project, { meta: { name }, spec })
 
 /** Without `path`, the pool is stored in each node's data directory. */

@@ -3,6 +3,7 @@ import type { KindName } from './types'
 
 const PLURALS: Record<KindName, string> = {
   'load-balancer': 'load-balancers',
+  port: 'ports', 'security-group': 'security-groups', 'floating-ip': 'floating-ips', 'address-pool': 'address-pools',
   vm: 'vms', volume: 'volumes', image: 'images', network: 'networks', snapshot: 'snapshots', group: 'groups', task: 'tasks',
   node: 'nodes', pool: 'pools', profile: 'profiles', 'device-class': 'device-classes', project: 'projects', token: 'tokens', user: 'users',
   repository: 'repositories', backup: 'backups', 'backup-key': 'backup-keys', 'backup-job': 'backup-jobs',
@@ -12,7 +13,7 @@ const PLURALS: Record<KindName, string> = {
   template: 'templates', 'scaling-group': 'scaling-groups',
   organization: 'organizations', role: 'roles', grant: 'grants', quota: 'quotas', provider: 'providers',
 }
-const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['model', 'node', 'pool', 'profile', 'device-class', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'repository', 'provider'])
+const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['address-pool', 'model', 'node', 'pool', 'profile', 'device-class', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'repository', 'provider'])
 
 export const ALL_KINDS = Object.keys(PLURALS) as KindName[]
 
@@ -46,7 +47,7 @@ export function readKind(text: string): KindName | undefined {
 /** The kind's name as used in a sentence. */
 export function displayKind(kind: string): string {
   if (kind === 'dr-plan') return 'DR plan'
-  return kind === 'vm' ? 'VM' : kind.replaceAll('-', ' ')
+  return kind === 'vm' ? 'VM' : kind.replaceAll('-', ' ').replace(/ ip$/, ' IP')
 }
 
 /** An object's name as used in a sentence: `VM web`. A cluster-wide target has no kind prefix. */
@@ -55,5 +56,5 @@ export function called({ kind, name }: { kind: string; name: string }): string {
 }
 
 export function displayPlural(kind: KindName): string {
-  return kind === 'vm' ? 'VMs' : PLURALS[kind].replaceAll('-', ' ')
+  return kind === 'vm' ? 'VMs' : PLURALS[kind].replaceAll('-', ' ').replace(/ ips$/, ' IPs')
 }

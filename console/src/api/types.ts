@@ -12,6 +12,7 @@ type Sent<T> = T extends readonly (infer U)[]
 
 export type KindName =
   | 'load-balancer'
+  | 'port' | 'security-group' | 'floating-ip' | 'address-pool'
   | 'vm' | 'volume' | 'image' | 'network' | 'snapshot' | 'group' | 'task' | 'node' | 'pool' | 'project' | 'token' | 'user'
   | 'repository' | 'backup' | 'backup-key' | 'backup-job' | 'backup-policy' | 'boot-test' | 'dr-plan'
   | 'alert' | 'alert-rule' | 'alert-route' | 'silence' | 'dashboard'
@@ -65,6 +66,10 @@ export type CatalogueEntry = S['CatalogueEntry']
 export type Network = Obj<Sent<S['NetworkSpec']>, Sent<S['NetworkStatus']>>
 export type LoadBalancer = Obj<Sent<S['LoadBalancerSpec']>, Sent<S['LoadBalancerStatus']>>
 export type LoadBalancerTraffic = Sent<S['LoadBalancerTraffic']>
+export type Port = Obj<Sent<S['PortSpec']>, Sent<S['PortStatus']>>
+export type SecurityGroup = Obj<Sent<S['SecurityGroupSpec']>, Sent<S['SecurityGroupStatus']>>
+export type FloatingIp = Obj<Sent<S['FloatingIpSpec']>, Sent<S['FloatingIpStatus']>>
+export type AddressPool = Obj<Sent<S['AddressPoolSpec']>, Sent<S['AddressPoolStatus']>>
 export type GroupSpec = S['GroupSpec']
 export type Group = Obj<Sent<S['GroupSpec']>, Sent<S['GroupStatus']>>
 export type Project = Obj<Sent<S['ProjectSpec']>>
@@ -163,6 +168,10 @@ export interface Kinds {
   volume: Volume
   image: Image
   network: Network
+  port: Port
+  'security-group': SecurityGroup
+  'floating-ip': FloatingIp
+  'address-pool': AddressPool
   'load-balancer': LoadBalancer
   snapshot: Snapshot
   repository: Repository

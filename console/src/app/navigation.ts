@@ -2,6 +2,7 @@
 import {
   Activity, Archive, Boxes, CircleGauge, Cpu, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, Zap, type LucideIcon,
   Bell, ChartLine,
+  Globe, Shield,
   Split,
   TrendingUp,
   TrendingUp,
@@ -67,7 +68,15 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
     ),
     group(
       'Network',
-      single(Network, { to: `${base}/networks`, label: 'Networks', key: 'w', keywords: 'bridges nat' }),
+      tabs('Networks', Network, [
+        { to: `${base}/networks`, label: 'Networks', key: 'w', keywords: 'bridges nat subnets vlan vxlan' },
+        { to: `${base}/topology`, label: 'Topology', keywords: 'diagram connectivity check ports addresses' },
+      ]),
+      single(Shield, { to: `${base}/security-groups`, label: 'Security groups', keywords: 'firewall rules' }),
+      tabs('Floating IPs', Globe, [
+        { to: `${base}/floating-ips`, label: 'Floating IPs', keywords: 'public elastic addresses port forwards' },
+        { to: '/address-pools', label: 'Address pools', system: true, keywords: 'ranges ipam' },
+      ]),
       single(Split, { to: `${base}/load-balancers`, label: 'Load balancers', keywords: 'lb proxy ddos tls acme' }),
     ),
     group(

@@ -2,26 +2,34 @@
 import { useList } from '../../api/queries'
 import type { Network } from '../../api/types'
 import { SelectField, TextField } from '../../components/Field'
+import { isFiltered, PortFields } from '../networks/PortFields'
+import { portForm } from '../networks/portForm'
 import type { PartProps } from './LaunchPage'
 
 export function Networking({ form, set, errors, project }: PartProps & { project: string }) {
   const networks = useList('network', project).data?.items ?? []
-  const bridge = networks.find((item) => item.meta.name === form.network)?.spec.bridge
-  const nic = Object.entries(errors).find(([field]) => field.startsWith('spec.nics'))?.[1]
+  const preferred = useList('project', '').data?.items.find((item) => item.meta.name === project)?.spec.default_network
+  const named = (name?: string | null) => networks.find((item) => item.meta.name === name)
+  const fallback = named(preferred)?.meta.name ?? 'user'
+  const chosen = named(form.network || fallback)
+  const bridge = chosen?.spec.bridge ?? undefined
+  const isPortField = (field: string) => Object.keys(portForm()).some((name) => field.endsWith(`.${name}`))
+  const nic = Object.entries(errors).find(([field]) => field.startsWith('spec.nics') && !isPortField(field))?.[1]
   return (
     <section className="space-y-4">
       <h2 className="text-base font-semibold">Network</h2>
       <div className="grid max-w-2xl gap-3 sm:grid-cols-2">
         <SelectField
           label="Network" value={form.network} hint={bridge && `On bridge ${bridge}: the guest gets a LAN address by DHCP`}
-          onChange={(event) => set(onBridge(networks, event.target.value) ? { network: event.target.value, ports: '' } : { network: event.target.value })}
-          options={[{ value: '', label: 'user (NAT with port forwarding)' }, ...networks.filter((item) => item.meta.name !== 'user').map((item) => ({ value: item.meta.name, label: networkLabel(item) }))]}
+          onChange={(event) => set({ network: event.target.value, port: undefined, ...(onBridge(networks, event.target.value) && { ports: '' }) })}
+          options={[{ value: '', label: fallback === 'user' ? 'user (NAT with port forwarding)' : `${fallback} (default)` }, ...networks.filter((item) => item.meta.name !== fallback).map((item) => ({ value: item.meta.name, label: networkLabel(item) }))]}
         />
         <TextField
           label="Ports" value={form.ports} placeholder="8080:80 2222:22" error={nic} disabled={bridge !== undefined}
           hint={bridge ? 'A bridged guest has its own address and needs no port forwarding' : '[ADDRESS:]HOST:GUEST[/udp]; the default address is 127.0.0.1'}
           onChange={(event) => set({ ports: event.target.value })}
         />
+        {isFiltered(chosen) && <PortFields form={form.port ?? portForm()} set={(port) => set({ port })} errorOf={(field) => Object.entries(errors).find(([name]) => name.startsWith('spec.nics') && name.endsWith(`.${field}`))?.[1]} />}
       </div>
     </section>
   )
@@ -29,6 +37,7 @@ export function Networking({ form, set, errors, project }: PartProps & { project
 
 /** `lan (bridge br0)` */
 function networkLabel(network: Network): string {
+  if (network.spec.subnet) return `${network.meta.name} (${network.spec.subnet})`
   return network.spec.bridge ? `${network.meta.name} (bridge ${network.spec.bridge})` : network.meta.name
 }
 

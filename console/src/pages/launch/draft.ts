@@ -3,6 +3,7 @@ import type { CloudInit, CpuModel, Firmware, Ha, NumaPolicy, PortForward, Preset
 import { bytesFlag } from '../../components/format'
 import { parseQuantity, readQuantity } from '../../components/quantity'
 import { requestsOf, type Counts } from '../devices/DeviceCounts'
+import { portSettings, type PortForm } from '../networks/portForm'
 
 export interface LaunchForm {
   /** Its name, or an entry of the catalogue such as `debian/12`. */
@@ -21,6 +22,8 @@ export interface LaunchForm {
   userData: string
   network: string
   ports: string
+  /** Only on a managed or filtered network. */
+  port?: PortForm
   pool: string
   restart: RestartPolicy
   ha: Ha
@@ -107,8 +110,8 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   if (order.length > 0) spec.boot = order
   if (iso) spec.cdroms = [{ name: 'cd0', image: form.image }]
   if (size || (hasDisk && form.pool && !form.empty)) spec.disks = [{ name: 'root', size, pool: form.pool || undefined }]
-  if (form.network || (Array.isArray(ports) && ports.length > 0))
-    spec.nics = [{ network: form.network || undefined, ports: Array.isArray(ports) ? ports : [] }]
+  if (form.network || form.port || (Array.isArray(ports) && ports.length > 0))
+    spec.nics = [{ network: form.network || undefined, ports: Array.isArray(ports) ? ports : [], ...(form.port && portSettings(form.port)) }]
   const cloud = form.empty || iso ? {} : cloudInit(form, keys)
   if (Object.keys(cloud).length > 0) spec.cloud_init = cloud
   const meta: VmDraft['meta'] = { name: form.name }
@@ -173,6 +176,11 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   if (hasDisk && form.disk.trim()) flag('--disk', sizeFlag(form.disk))
   for (const port of form.ports.split(/[\s,]+/).filter(Boolean)) flag('--port', port)
   if (form.network) flag('--network', form.network)
+  const port = form.port && portSettings(form.port)
+  if (port?.ip) flag('--ip', port.ip)
+  for (const group of port?.security_groups ?? []) flag('--security-group', group)
+  for (const block of port?.allowed_addresses ?? []) flag('--allow-address', block)
+  if (port?.bandwidth_mbps) flag('--bandwidth', `${port.bandwidth_mbps}Mbit`)
   if (form.pool && !(form.empty && !form.disk.trim())) flag('--pool', form.pool)
   if (form.whole || form.restart !== 'on_failure') flag('--restart', form.restart.replace('_', '-'))
   if (form.ha !== 'none') flag('--ha', form.ha)

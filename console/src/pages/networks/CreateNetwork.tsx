@@ -1,34 +1,70 @@
 // The form for a new network.
 import { useState } from 'react'
-import { createNetwork } from '../../api/actions'
+import { createObject } from '../../api/networking'
+import { CommandLine } from '../../components/Copy'
 import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
+import { flags } from './syntax'
 
 const KINDS = [
   { value: 'user', label: 'user: NAT with port forwarding' },
+  { value: 'managed', label: 'managed: a private subnet across all nodes, requires root' },
   { value: 'bridge', label: 'bridge: attached to the LAN, requires root' },
 ]
+const FILTERING = [
+  { value: '', label: 'Off' },
+  { value: 'on', label: 'On: block spoofing, allow security groups' },
+]
+const EMPTY = { name: '', kind: 'user', bridge: '', vlan: '', filter: '', subnet: '', subnet6: '', mtu: '' }
+type Form = typeof EMPTY
+
+/** Text that is not a number is sent unchanged, so that the server rejects it. */
+const numberOf = (text: string): number | string | undefined => (/^\d+$/.test(text) ? Number(text) : text || undefined)
+
+function specOf({ kind, bridge, vlan, filter, subnet, subnet6, mtu }: Form): object {
+  if (kind === 'bridge') return { kind, bridge, vlan: numberOf(vlan), filter: filter ? true : undefined }
+  return kind === 'managed' ? { kind, subnet, subnet6: subnet6 || undefined, mtu: numberOf(mtu) } : { kind }
+}
+
+function commandOf({ name, kind, bridge, vlan, filter, subnet, subnet6, mtu }: Form): string {
+  const command = `novacron network create ${name || 'NAME'}`
+  if (kind === 'bridge') return `${command}${flags('--bridge', bridge)}${flags('--vlan', vlan)}${filter && ' --filter'}`
+  return kind === 'managed' ? `${command}${flags('--subnet', `${subnet} ${subnet6}`)}${flags('--mtu', mtu)}` : command
+}
 
 export function CreateNetwork({ project, onClose }: { project: string; onClose: () => void }) {
-  const [name, setName] = useState('')
-  const [kind, setKind] = useState('user')
-  const [bridge, setBridge] = useState('')
-  const bridged = kind === 'bridge'
-  const submit = () => createNetwork(project, name, bridged ? bridge.trim() : undefined)
+  const [form, setForm] = useState(EMPTY)
+  const incomplete = !form.name || (form.kind === 'bridge' && !form.bridge) || (form.kind === 'managed' && !form.subnet)
   return (
-    <FormDialog title="Create a network" submit="Create" onSubmit={submit} onClose={onClose} disabled={!name || (bridged && !bridge.trim())}>
-      {(problem) => (
-        <>
-          <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />
-          <SelectField label="Kind" value={kind} options={KINDS} error={errorAt(problem, 'spec.kind')} onChange={(event) => setKind(event.target.value)} />
-          {bridged && (
-            <TextField
-              label="Bridge" value={bridge} placeholder="br0" error={errorAt(problem, 'spec.bridge')}
-              hint="An existing Linux bridge on the nodes. Guests get addresses from the LAN’s DHCP server" onChange={(event) => setBridge(event.target.value)}
-            />
-          )}
-        </>
-      )}
+    <FormDialog title="Create a network" submit="Create" onSubmit={() => createObject('network', project, form.name, specOf(form))} onClose={onClose} disabled={incomplete}>
+      {(problem) => {
+        const field = (name: keyof Form) => ({
+          value: form[name],
+          error: errorAt(problem, name === 'name' ? 'meta.name' : `spec.${name}`),
+          onChange: (event: { target: { value: string } }) => setForm({ ...form, [name]: event.target.value.trim() }),
+        })
+        return (
+          <>
+            <TextField label="Name" data-autofocus="" {...field('name')} />
+            <SelectField label="Kind" options={KINDS} {...field('kind')} />
+            {form.kind === 'managed' && (
+              <>
+                <TextField label="IPv4 subnet" placeholder="10.10.0.0/24" hint="From /16 to /29. Other networks may use the same addresses" {...field('subnet')} />
+                <TextField label="IPv6 subnet" placeholder="fd10::/64" hint="Optional" {...field('subnet6')} />
+                <TextField label="MTU" placeholder="1450" inputMode="numeric" hint="50 bytes less than the MTU between the nodes" {...field('mtu')} />
+              </>
+            )}
+            {form.kind === 'bridge' && (
+              <>
+                <TextField label="Bridge" placeholder="br0" hint="An existing Linux bridge on the nodes. Guests get addresses from the LAN’s DHCP server" {...field('bridge')} />
+                <TextField label="VLAN tag" inputMode="numeric" hint="Optional, from 1 to 4094" {...field('vlan')} />
+                <SelectField label="Filtering" options={FILTERING} {...field('filter')} />
+              </>
+            )}
+            <CommandLine text={commandOf(form)} />
+          </>
+        )
+      }}
     </FormDialog>
   )
 }

@@ -40,7 +40,8 @@ function columns(vms: Vm[]): Column<Network>[] {
     nameColumn(),
     { id: 'state', title: 'State', width: '7.5rem', narrow: true, cell: (network) => <StateMark state={network.status.state} title={network.status.reason} /> },
     { id: 'kind', title: 'Kind', width: '6rem', sort: (network) => network.spec.kind, cell: (network) => network.spec.kind },
-    { id: 'bridge', title: 'Bridge', width: '9rem', sort: (network) => network.spec.bridge ?? '', cell: (network) => network.spec.bridge ?? <Dash /> },
+    { id: 'subnet', title: 'Subnet', width: '9rem', sort: (network) => network.spec.subnet ?? '', cell: (network) => network.spec.subnet ?? <Dash /> },
+    { id: 'bridge', title: 'Bridge', width: '9rem', sort: (network) => network.spec.bridge ?? '', cell: ({ spec }) => (spec.vlan ? `${spec.bridge}, VLAN ${spec.vlan}` : (spec.bridge ?? <Dash />)) },
     { id: 'ready', title: 'Nodes ready', width: '20rem', sort: (network) => network.status.state, cell: (network) => <NodesReady network={network} /> },
     { id: 'nics', title: 'NICs', width: '5rem', right: true, narrow: true, sort: (network) => nicsOn(network, vms), cell: (network) => nicsOn(network, vms) },
     ageColumn(),
@@ -72,7 +73,7 @@ export function NetworksPage() {
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('network', row))} onDone={clear} />}
         selectable={(network) => network.meta.name !== DEFAULT_NAME}
         signature={(network) => `${network.status.state} ${network.status.reason ?? ''}`}
-        empty={<Empty text="No networks. Every project starts with a network named user." action={create} command={<CommandLine text="novacron network create lan --bridge br0" />} />}
+        empty={<Empty text="No networks. Every project starts with a network named user." action={create} command={<CommandLine text="novacron network create app --subnet 10.10.0.0/24" />} />}
       />
       {creating && <CreateNetwork project={project} onClose={() => setCreating(false)} />}
     </>

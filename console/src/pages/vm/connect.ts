@@ -37,10 +37,14 @@ function bridgedAddresses(vm: Vm): string[] {
   return nics.every((nic) => nic.bridge) ? addresses : addresses.filter((address) => !USER_NETWORK.test(address))
 }
 
+/** The addresses of the VM's ports. The server omits an empty list. */
+const assignedAddresses = (vm: Vm): string[] => (vm.status.addresses as string[] | undefined) ?? []
+
 /** Where the VM is reachable from outside: its addresses on bridges, then its forwarded ports as `host:port`. */
 export function endpoints(vm: Vm, here: string): string[] {
   const ports = (vm.spec.nics ?? []).flatMap((nic) => nic.ports)
-  return [...bridgedAddresses(vm), ...ports.map((port) => `${bracketed(hostOf(port, here))}:${port.host}${port.protocol === 'udp' ? '/udp' : ''}`)]
+  const assigned = assignedAddresses(vm)
+  return [...(assigned.length > 0 ? assigned : bridgedAddresses(vm)), ...ports.map((port) => `${bracketed(hostOf(port, here))}:${port.host}${port.protocol === 'udp' ? '/udp' : ''}`)]
 }
 
 export const UNKNOWN_ADDRESS = 'unknown (no guest agent)'
@@ -51,8 +55,9 @@ export function addressUnknown(vm: Vm): boolean {
   return !runtime?.agent && runtime?.nics.some((nic) => nic.bridge) === true
 }
 
-/** The addresses that the guest agent reports. */
+/** The addresses that the guest agent reports, or else those of the VM's ports. */
 export function addressText(vm: Vm): string {
+  if (!vm.status.runtime?.agent && assignedAddresses(vm).length > 0) return assignedAddresses(vm).join(', ')
   return addressUnknown(vm) ? UNKNOWN_ADDRESS : vm.status.runtime?.agent?.addresses.join(', ') || '–'
 }
 

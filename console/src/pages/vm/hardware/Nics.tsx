@@ -6,12 +6,15 @@ import { CopyText } from '../../../components/Copy'
 import { SelectField, TextField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'
 import { readPorts } from '../../launch/draft'
+import { isFiltered, PortFields } from '../../networks/PortFields'
+import { portForm, portSettings, type PortForm } from '../../networks/portForm'
 import { portText } from '../../vms/columns'
 import { validationError, Section, type FormProps } from './Section'
 
 interface NicForm {
   network: string
   ports: string
+  port: PortForm
   /** The original NIC, which preserves fields that the form does not show. */
   was: Nic
 }
@@ -33,6 +36,8 @@ export function Nics({ vm }: { vm: Vm }) {
             <span className="w-14 shrink-0 text-dim">NIC {index + 1}</span>
             <span>network {nic.network ?? DEFAULT_NAME}</span>
             {vm.status.runtime?.nics[index] && <CopyText text={vm.status.runtime.nics[index].mac} />}
+            {portForm(nic).security_groups && <span>groups {nic.security_groups.join(', ')}</span>}
+            {nic.bandwidth_mbps && <span>{nic.bandwidth_mbps} Mbit/s</span>}
             <span className="min-w-0 basis-full pl-17 text-dim empty:hidden">{nic.ports.length > 0 && `ports ${nic.ports.map(portText).join(', ')}`}</span>
           </li>
         ))}
@@ -43,7 +48,7 @@ export function Nics({ vm }: { vm: Vm }) {
 }
 
 function initialForm(vm: Vm): NicsForm {
-  return { nics: (vm.spec.nics ?? []).map((was) => ({ network: was.network ?? DEFAULT_NAME, ports: was.ports.map(portText).join(' '), was })) }
+  return { nics: (vm.spec.nics ?? []).map((was) => ({ network: was.network ?? DEFAULT_NAME, ports: was.ports.map(portText).join(' '), port: portForm(was), was })) }
 }
 
 function read(form: NicsForm) {
@@ -51,7 +56,7 @@ function read(form: NicsForm) {
   for (const [index, nic] of form.nics.entries()) {
     const ports = readPorts(nic.ports)
     if (typeof ports === 'string') return validationError(`spec.nics.${index}.ports`, ports)
-    nics.push({ ...nic.was, network: nic.network, ports })
+    nics.push({ ...nic.was, ...portSettings(nic.port), network: nic.network, ports })
   }
   return { spec: { nics } }
 }
@@ -60,6 +65,7 @@ function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project
   const networks = useList('network', project).data?.items ?? []
   const names = [...new Set([DEFAULT_NAME, ...networks.map((item) => item.meta.name), ...form.nics.map((nic) => nic.network)])]
   const bridge = (name: string) => networks.find((item) => item.meta.name === name)?.spec.bridge
+  const filtered = (name: string) => isFiltered(networks.find((item) => item.meta.name === name))
   const label = (name: string) => (bridge(name) ? `${name} (bridge ${bridge(name)})` : name)
   const change = (index: number, part: Partial<NicForm>) => set({ nics: form.nics.map((nic, at) => (at === index ? { ...nic, ...part } : nic)) })
   return (
@@ -70,7 +76,7 @@ function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project
           <SelectField
             label="Network" value={nic.network} error={errorAt(problem, `spec.nics.${index}.network`, `spec.nics[${index}].network`)}
             options={names.map((name) => ({ value: name, label: label(name) }))}
-            onChange={(event) => change(index, { network: event.target.value, ports: bridge(event.target.value) ? '' : nic.ports })}
+            onChange={(event) => change(index, { network: event.target.value, ports: bridge(event.target.value) ? '' : nic.ports, port: filtered(event.target.value) ? nic.port : portForm() })}
           />
           <TextField
             label="Ports" value={nic.ports} placeholder="8080:80 2222:22" disabled={bridge(nic.network) !== undefined}
@@ -83,11 +89,12 @@ function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project
           >
             <Trash2 size={14} aria-hidden="true" />
           </button>
+          {filtered(nic.network) && <PortFields form={nic.port} set={(port) => change(index, { port })} errorOf={(field) => errorAt(problem, `spec.nics[${index}].${field}`)} />}
         </fieldset>
       ))}
       <button
         type="button" className="btn" disabled={form.nics.length >= NICS_MAX}
-        onClick={() => set({ nics: [...form.nics, { network: DEFAULT_NAME, ports: '', was: {} }] })}
+        onClick={() => set({ nics: [...form.nics, { network: DEFAULT_NAME, ports: '', port: portForm(), was: {} }] })}
       >
         <Plus size={14} aria-hidden="true" /> Add a NIC
       </button>

@@ -1,0 +1,63 @@
+// Managed networks: the forms, the topology and the connection check.
+import assert from 'node:assert/strict'
+import { after, afterEach, before, test } from 'node:test'
+import { TestServer } from '../support/server.mjs'
+
+let server
+let page
+before(async () => {
+  server = await TestServer.start({ hosts: 2 })
+  page = await server.newPage()
+})
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
+
+/** Opens a page's form, sets its fields by label, and submits it. */
+async function submit(path, opener, fields, verb = 'Create') {
+  await page.goto(server.base + path)
+  await page.getByRole('button', { name: opener }).first().click()
+  const dialog = page.getByRole('dialog')
+  for (const [label, value] of Object.entries(fields)) {
+    const field = dialog.getByLabel(label, { exact: true })
+    await (['Kind', 'VM'].includes(label) ? field.selectOption(value) : field.fill(value))
+  }
+  await dialog.getByRole('button', { name: verb, exact: true }).click()
+  await dialog.waitFor({ state: 'detached' })
+}
+
+async function launch(name, address) {
+  await page.goto(`${server.base}/p/default/launch`)
+  await page.getByText('Empty', { exact: true }).click()
+  await page.getByLabel(/\bname\b/i).fill(name)
+  await page.getByRole('combobox', { name: 'Network', exact: true }).selectOption('app')
+  await page.getByLabel('IP address').fill(address)
+  await page.getByRole('textbox', { name: 'Security groups' }).fill(name)
+  assert.match(await page.getByLabel('Summary').locator('code').innerText(), /--security-group/)
+  await page.getByRole('button', { name: `Launch ${name}` }).click()
+  await page.waitForURL(`**/vms/${name}`)
+}
+
+test('a two-tier application is built with the forms and shown in the topology', async () => {
+  await submit('/p/default/networks', 'Create a network', { Name: 'app', Kind: 'managed', 'IPv4 subnet': '10.10.0.0/24' })
+  await submit('/p/default/security-groups', 'Create a security group', { Name: 'web', 'Allowed traffic': 'tcp:80' })
+  await submit('/p/default/security-groups', 'Create a security group', { Name: 'db', 'Allowed traffic': 'tcp:5432:from=group:web' })
+  await launch('web', '10.10.0.5')
+  await launch('db', '10.10.0.6')
+  await submit('/address-pools', 'Create an address pool', { Name: 'lan', Ranges: '192.0.2.10' })
+  await submit('/p/default/floating-ips', 'Reserve a floating IP', { Name: 'shop', VM: 'web' }, 'Reserve')
+  await page.goto(`${server.base}/p/default/topology`)
+  await page.getByRole('listitem').filter({ hasText: '10.10.0.5' }).getByText('192.0.2.10').waitFor()
+})
+
+test('the check names the deciding rule, and follows an edit', async () => {
+  const check = async (port) => {
+    await page.goto(`${server.base}/p/default/topology`)
+    for (const [label, value] of [['From', 'web'], ['To', 'db'], ['Port', port]]) await page.getByLabel(label, { exact: true }).fill(value)
+    await page.getByRole('button', { name: 'Check', exact: true }).click()
+  }
+  await check('22')
+  await page.getByText('no ingress rule in the security groups of VM "db"').waitFor()
+  await submit('/p/default/security-groups', 'Edit db', { 'Allowed traffic': 'tcp:22:from=10.10.0.0/24' }, 'Save')
+  await check('22')
+  await page.getByText('rule tcp:22:from=10.10.0.0/24 of security group "db" allows it').waitFor()
+})

@@ -1,0 +1,57 @@
+// Asks the server whether a connection passes, and shows the rule that decides.
+import { useId, useState } from 'react'
+import { asProblem, type Problem } from '../../api/client'
+import { checkConnection, type NetworkCheck } from '../../api/networking'
+import { SelectField, TextField } from '../../components/Field'
+import { Panel } from '../../components/Page'
+import { ProblemBox } from '../../components/Problem'
+import { StateMark } from '../../components/StateMark'
+
+const PROTOCOLS = ['tcp', 'udp', 'icmp'].map((value) => ({ value, label: value }))
+
+export function ConnectionCheck({ project, vms }: { project: string; vms: string[] }) {
+  const names = useId()
+  const [form, setForm] = useState({ from: '', to: '', protocol: 'tcp', port: '' })
+  const [outcome, setOutcome] = useState<{ result?: NetworkCheck; problem?: Problem }>({})
+  const isIcmp = form.protocol === 'icmp'
+  const field = (name: keyof typeof form) => ({
+    value: form[name],
+    onChange: (event: { target: { value: string } }) => {
+      setForm({ ...form, [name]: event.target.value.trim() })
+      setOutcome({})
+    },
+  })
+  const run = () =>
+    checkConnection(project, form.from, form.to, form.protocol, isIcmp ? '' : form.port).then(
+      (result) => setOutcome({ result }),
+      (error: unknown) => setOutcome({ problem: asProblem(error) }),
+    )
+  return (
+    <Panel title="Check a connection">
+      <form
+        className="grid items-end gap-3 sm:grid-cols-[1fr_1fr_7rem_7rem_auto]"
+        onSubmit={(event) => {
+          event.preventDefault()
+          void run()
+        }}
+      >
+        <datalist id={names}>{vms.map((name) => <option key={name} value={name} />)}</datalist>
+        <TextField label="From" list={names} placeholder="VM or address" {...field('from')} />
+        <TextField label="To" list={names} placeholder="VM or address" {...field('to')} />
+        <SelectField label="Protocol" options={PROTOCOLS} {...field('protocol')} />
+        <TextField label="Port" inputMode="numeric" disabled={isIcmp} {...field('port')} />
+        <button type="submit" className="btn" disabled={!form.from || !form.to || (!isIcmp && !form.port)}>Check</button>
+      </form>
+      <div aria-live="polite" className="mt-3 space-y-1 empty:hidden">
+        {outcome.problem && <ProblemBox error={outcome.problem} compact />}
+        {outcome.result?.steps.map(({ stage, passes, reason }) => (
+          <p key={stage} className="flex gap-3">
+            <span className="w-14 shrink-0 text-dim">{stage}</span>
+            <span className="w-20 shrink-0"><StateMark state={passes ? 'ready' : 'failed'} word={passes ? 'passes' : 'blocked'} /></span>
+            {reason}
+          </p>
+        ))}
+      </div>
+    </Panel>
+  )
+}
