@@ -148,6 +148,8 @@ pub struct Overlay {
     pub gateway: Option<Ipv4Addr>,
     /// The underlay addresses of the other nodes, by their addresses on the router link.
     pub peers: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// This node's underlay address; `None` while it has no peers to advertise one to.
+    pub underlay: Option<Ipv4Addr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -73,7 +73,12 @@ impl LinuxNetworks {
             return Err(Error::unsupported("managed networks need root")
                 .hint("run the server as root, or use a network of kind user"));
         }
-        let programs = [("ip", "iproute2"), ("nft", "nftables"), ("dnsmasq", "dnsmasq-base")];
+        let programs = [
+            ("ip", "iproute2"),
+            ("nft", "nftables"),
+            ("dnsmasq", "dnsmasq-base"),
+            ("conntrack", "conntrack"),
+        ];
         match programs.into_iter().find(|(program, _)| namespace::find_program(program).is_none()) {
             Some((program, package)) => {
                 Err(Error::unsupported(format!("managed networks need the program {program}"))
@@ -214,7 +219,8 @@ fn configure(
     match &network.uplink {
         Uplink::Bridge { bridge, vlan } => bridged::ensure(holder, network.uid, bridge, *vlan),
         Uplink::Overlay(config) => {
-            if applied.and_then(NetworkConfig::overlay) != Some(config) {
+            let applied = applied.filter(|applied| applied.overlay() == Some(config));
+            if applied.is_none() {
                 overlay::ensure_links(holder, network.uid, config)?;
             }
             let entries = overlay::Entries::of(network, config);

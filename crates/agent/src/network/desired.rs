@@ -136,6 +136,7 @@ impl Builder<'_> {
         let peers = members.iter().filter(|member| member.node != *self.node).filter_map(|peer| {
             Some((addressing::node_address(peer.number), *self.resolved.get(&peer.address)?))
         });
+        let own = members.iter().find(|member| member.node == *self.node);
         Some(Uplink::Overlay(Overlay {
             number: network.status.segment?.number,
             subnet: network.spec.subnet?,
@@ -144,6 +145,7 @@ impl Builder<'_> {
             node: address_of(self.node).unwrap_or_else(|| addressing::node_address(0)),
             gateway: gateway.filter(|gateway| *gateway != self.node).and_then(address_of),
             peers: peers.collect(),
+            underlay: own.and_then(|own| self.resolved.get(&own.address).copied()),
         }))
     }
 }

@@ -22,12 +22,12 @@ pub(super) struct Host {
     guest_user: Option<GuestUser>,
     chains: Option<Vec<String>>,
     addresses: Option<BTreeSet<Ipv4Addr>>,
-    translations: Vec<Translation>,
+    translations: Option<Vec<Translation>>,
 }
 
 impl Host {
     pub fn new(marker: PathBuf, tag: String, guest_user: Option<GuestUser>) -> Self {
-        Self { marker, tag, guest_user, chains: None, addresses: None, translations: Vec::new() }
+        Self { marker, tag, guest_user, chains: None, addresses: None, translations: None }
     }
 
     pub fn apply_rules(&mut self, desired: &NodeNetworks, repair: bool) -> Result<()> {
@@ -108,26 +108,21 @@ impl Host {
         Namespace::HOST.batch("ip", &[], &commands)
     }
 
-    /// Drops the tracked connections of removed translations, which would keep their old target.
+    /// Deletes the tracked connections that would keep their old target after a change.
     fn forget_connections(&mut self, desired: &NodeNetworks) {
         let current = [&desired.floating[..], &desired.forwards[..]].concat();
-        let before = std::mem::replace(&mut self.translations, current);
-        for removed in before.iter().filter(|old| !self.translations.contains(old)) {
-            let (address, target) = (removed.address.to_string(), removed.target.to_string());
-            let mut inbound = vec!["-D", "--dst-nat", "--reply-src", target.as_str()];
-            if !removed.address.is_unspecified() {
-                inbound.extend(["--orig-dst", address.as_str()]);
+        let Some(before) = self.translations.replace(current.clone()) else { return };
+        for removed in before.iter().filter(|old| !current.contains(old)) {
+            let Translation { address, target, .. } = removed;
+            delete_connections(&format!("--dst-nat --reply-src {target} {}", selector(removed)));
+            if removed.port.is_none() {
+                delete_connections(&format!("--orig-src {target} --reply-dst {address}"));
             }
-            let port = removed.port.map(|(protocol, port, _)| (protocol, port.to_string()));
-            if let Some((protocol, port)) = &port {
-                let protocol = if *protocol == Protocol::Udp { "udp" } else { "tcp" };
-                inbound.extend(["-p", protocol, "--orig-port-dst", port.as_str()]);
-            }
-            // The program is optional, and also fails if no connection matches.
-            let _ = Namespace::HOST.run("conntrack", &inbound, "");
-            if port.is_none() {
-                let outbound = ["-D", "--orig-src", &target, "--reply-dst", &address];
-                let _ = Namespace::HOST.run("conntrack", &outbound, "");
+        }
+        // A UDP client that keeps sending would keep its untranslated entry alive.
+        for added in current.iter().filter(|new| !before.contains(new)) {
+            if matches!(added.port, Some((Protocol::Udp, ..))) {
+                delete_connections(&selector(added));
             }
         }
     }
@@ -141,8 +136,8 @@ impl Host {
         let Ok(listed) = iptables(&["-w", "-S", "DOCKER-USER"]) else { return Ok(()) };
         let (links, comment) = (format!("{UPLINK_PREFIX}+"), format!("novacron_{}", self.tag));
         for direction in ["-i", "-o"] {
-            let selector = format!("{direction} {links}");
-            let exists = listed.lines().any(|it| it.contains(&selector) && it.contains(&comment));
+            let option = format!("{direction} {links}");
+            let exists = listed.lines().any(|it| it.contains(&option) && it.contains(&comment));
             if exists != is_needed {
                 let verb = if is_needed { "-I" } else { "-D" };
                 let rule = [direction, &links, "-m", "comment", "--comment", &comment];
@@ -153,4 +148,22 @@ impl Host {
         }
         Ok(())
     }
+}
+
+/// The options of `conntrack` that select the connections to a translation's external side.
+fn selector(translation: &Translation) -> String {
+    let Translation { address, port, .. } = translation;
+    let address =
+        if address.is_unspecified() { String::new() } else { format!("--orig-dst {address}") };
+    match port {
+        Some((Protocol::Tcp, port, _)) => format!("{address} -p tcp --orig-port-dst {port}"),
+        Some((Protocol::Udp, port, _)) => format!("{address} -p udp --orig-port-dst {port}"),
+        None => address,
+    }
+}
+
+fn delete_connections(options: &str) {
+    let arguments: Vec<&str> = ["-D"].into_iter().chain(options.split_whitespace()).collect();
+    // The program also fails if no connection matches.
+    let _ = Namespace::HOST.run("conntrack", &arguments, "");
 }

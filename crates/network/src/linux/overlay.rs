@@ -10,7 +10,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::process::Holder;
-use super::{VXLAN_PORT, lines, link_names};
+use super::{VXLAN_PORT, lines};
 use crate::driver::{NetworkConfig, Overlay};
 use crate::namespace::Namespace;
 
@@ -20,6 +20,9 @@ pub(super) const ROUTER_MAC: &str = "02:6e:63:00:00:01";
 pub(super) const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 1);
 /// The start of the names of uplinks on the node.
 pub(super) const UPLINK_PREFIX: &str = "ncu";
+/// The connection marks of guests' outbound connections, by the way that they left this router.
+pub(super) const VIA_GATEWAY: &str = "1";
+pub(super) const VIA_UPLINK: &str = "2";
 /// The forwarding entries of this address list the nodes that get broadcast and unknown frames.
 const FLOOD: &str = "00:00:00:00:00:00";
 
@@ -57,8 +60,8 @@ pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Res
     } else if Path::new("/proc/sys/net/ipv6").exists() {
         namespace.sysctl(&[("ipv6/conf/default/disable_ipv6", "1")])?;
     }
-    let existing = link_names(namespace)?;
-    let is_missing = |name: &str| existing.iter().all(|link| link != name);
+    let existing = namespace.list("ip", &["link", "show"])?;
+    let is_missing = |name: &str| existing.iter().all(|link| link["ifname"] != name);
     let mut on_host = Vec::new();
     // Created from the node's namespace, which then has their UDP socket.
     for (name, id) in ["vx0", "rt0"].into_iter().zip(identifiers(overlay)) {
@@ -78,12 +81,19 @@ pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Res
     Namespace::HOST.batch("ip", &[], &on_host)?;
     // Lets port forwards on loopback addresses leave through the uplink.
     Namespace::HOST.sysctl(&[(format!("ipv4/conf/{uplink}/route_localnet").as_str(), "1")])?;
-    namespace.batch("ip", &[], &router_commands(overlay, is_missing("br0")))?;
+    namespace.batch("ip", &[], &router_commands(overlay, &existing))?;
     ensure_guest_routes(namespace, "-4")?;
-    ensure_ipv6(namespace, &uplink, overlay)
+    ensure_ipv6(namespace, &uplink, overlay)?;
+    // A connection keeps the translation of its first packet, which was for the other way out.
+    let stale = if overlay.gateway.is_some() { VIA_UPLINK } else { VIA_GATEWAY };
+    for family in ["ipv4"].into_iter().chain(overlay.subnet6.map(|_| "ipv6")) {
+        // The program also fails if no connection matches.
+        let _ = namespace.run("conntrack", &["-D", "-f", family, "--mark", stale], "");
+    }
+    Ok(())
 }
 
-fn router_commands(overlay: &Overlay, create_bridge: bool) -> Vec<String> {
+fn router_commands(overlay: &Overlay, existing: &[Value]) -> Vec<String> {
     let Overlay { subnet, mtu, node, .. } = overlay;
     let (router, prefix, mac) = (subnet.nth_v4(1), subnet.prefix(), node_mac(*node));
     let uplink_address = addressing::host_block(overlay.number, *subnet).nth_v4(1);
@@ -91,13 +101,20 @@ fn router_commands(overlay: &Overlay, create_bridge: bool) -> Vec<String> {
         || "throw 0.0.0.0/0".to_owned(),
         |gateway| format!("default via {gateway} dev rt0"),
     );
-    let create = if create_bridge { "link add br0 type bridge mcast_snooping 0" } else { "" };
+    let find = |name: &str| existing.iter().find(|link| link["ifname"] == name);
+    let create =
+        if find("br0").is_none() { "link add br0 type bridge mcast_snooping 0" } else { "" };
+    // Setting a link's address flushes its neighbours, even if the address stays the same.
+    let [bridge_mac, link_mac] = [("br0", ROUTER_MAC), ("rt0", mac.as_str())].map(|(name, mac)| {
+        let is_set = find(name).is_some_and(|link| link["address"] == mac);
+        if is_set { String::new() } else { format!("address {mac}") }
+    });
     lines(&format!(
         "{create}
          link set lo up
-         link set br0 address {ROUTER_MAC} mtu {mtu} up
+         link set br0 {bridge_mac} mtu {mtu} up
          link set vx0 master br0 up
-         link set rt0 address {mac} up
+         link set rt0 {link_mac} up
          link set up0 mtu {mtu} up
          address replace {router}/{prefix} dev br0
          address replace {node}/16 dev rt0

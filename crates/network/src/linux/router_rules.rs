@@ -1,11 +1,13 @@
 //! The nftables chains of a managed network's router.
 
+use std::collections::BTreeSet;
+
 use novacron_model::network::addressing::{self, LINK_LOCAL_BLOCK, NODE_BLOCK};
 use novacron_model::network::security_group::TrafficDirection;
 
-use super::overlay::{HOST_ADDRESS, ROUTER_MAC, node_mac};
+use super::overlay::{HOST_ADDRESS, ROUTER_MAC, VIA_GATEWAY, VIA_UPLINK, node_mac};
 use super::port_rules::{group_jumps, tap_name};
-use super::{base_chain, chain, lines, set};
+use super::{VXLAN_PORT, base_chain, chain, lines, set};
 use crate::driver::{NetworkConfig, Overlay};
 
 /// Chains of the `inet` table: map the subnet to its host addresses, and keep guests out of the
@@ -24,8 +26,16 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<String>
     let mut forward = lines(&format!(
         "ct state established,related accept
          iifname up0 ip saddr {{ {subnet}, {NODE_BLOCK} }} drop
-         ip daddr {{ {LINK_LOCAL_BLOCK}, {NODE_BLOCK}, 240.0.0.0-255.255.255.254 }} drop"
+         ip daddr {{ {LINK_LOCAL_BLOCK}, {NODE_BLOCK}, 240.0.0.0-255.255.255.254 }} drop
+         oifname rt0 ct mark set {VIA_GATEWAY}
+         oifname up0 ct mark set {VIA_UPLINK}
+         oifname up0 udp dport {VXLAN_PORT} drop"
     ));
+    // The node's table blocks these too, but a reload of the host's firewall may flush that table.
+    let nodes: BTreeSet<_> = overlay.peers.values().chain(&overlay.underlay).collect();
+    if !nodes.is_empty() {
+        forward.push(format!("oifname up0 ip daddr {} drop", set(nodes)));
+    }
     // A routed packet is tracked before the bridge sees it. If only the bridge dropped it, the
     // guest could still reply to it.
     let (mut chains, mut verdicts) = (Vec::new(), Vec::new());

@@ -1,7 +1,10 @@
 //! Floating IPs, forwards, limits, failures and drift on managed networks.
 
 use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+use std::time::Duration;
+
+use novacron_lab::StandInGuest;
 
 use super::fixture::{OUTSIDE, SUBNET, Site, answer, ask, greet, serve, words};
 use crate::support::daemon::{eventually, list_dir, processes, signal};
@@ -13,6 +16,48 @@ fn site_with_network() -> Site {
     site.run(&format!("network create app --subnet {SUBNET}"));
     greet(site.lab().enter(OUTSIDE, || TcpListener::bind("0.0.0.0:80")).unwrap(), "outside");
     site
+}
+
+/// Echoes datagrams until the test ends.
+fn echo(socket: UdpSocket) {
+    std::thread::spawn(move || {
+        while let Ok((_, client)) = socket.recv_from(&mut [0; 8]) {
+            let _unreachable = socket.send_to(b"echo", client);
+        }
+    });
+}
+
+/// Sends from one socket until it gets an echo, so that every datagram belongs to one flow.
+fn wait_for_echo(socket: &UdpSocket, to: (Ipv4Addr, u16)) {
+    socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+    while socket.recv(&mut [0; 8]).is_ok() {}
+    eventually(&format!("an echo from {to:?}"), || {
+        socket.send_to(b"ping", to).is_ok() && socket.recv(&mut [0; 8]).is_ok()
+    });
+}
+
+fn udp_socket(guest: &StandInGuest, port: u16) -> UdpSocket {
+    guest.netns.enter(|| UdpSocket::bind(("0.0.0.0", port))).unwrap()
+}
+
+#[test]
+fn addresses_and_udp_flows_follow_a_replaced_vm() {
+    let mut site = site_with_network();
+    let _keeps_the_network = site.guest("default", "other", "a", "--ip 10.10.0.9");
+    let client = site.lab().enter(OUTSIDE, || UdpSocket::bind("0.0.0.0:0")).unwrap();
+    let forwarded = (Ipv4Addr::new(10, 89, 0, 1), 5300);
+    for (name, host) in [("first", 5), ("second", 5), ("third", 6)] {
+        // The flow exists before its forward does.
+        client.send_to(b"early", forwarded).unwrap();
+        let flags = format!("--ip 10.10.0.{host} --port 0.0.0.0:5300:53/udp");
+        let guest = site.guest("default", name, "a", &flags);
+        echo(udp_socket(&guest, 53));
+        wait_for_echo(&client, forwarded);
+        let lease =
+            guest.netns.run("busybox udhcpc -i eth0 -nq -t 30 -T 1 -s /bin/true 2>&1").unwrap();
+        assert!(lease.contains(&format!("lease of 10.10.0.{host} obtained")), "{lease}");
+        site.run(&format!("delete {name} --yes"));
+    }
 }
 
 #[test]
@@ -33,8 +78,7 @@ fn floating_ips_and_forwards_lead_to_their_vms() {
     assert_eq!(site.wait_for_answer(OUTSIDE, address, 2222), "db sees 10.89.0.4");
     site.run("floating-ip detach web");
     let lab = &*site.lab();
-    let connect =
-        || TcpStream::connect_timeout(&(address, 80).into(), std::time::Duration::from_secs(1));
+    let connect = || TcpStream::connect_timeout(&(address, 80).into(), Duration::from_secs(1));
     eventually("the detached address to close", || lab.enter(OUTSIDE, connect).is_err());
     site.run("floating-ip attach db web");
     assert_eq!(site.wait_for_answer(OUTSIDE, address, 80), "db sees 10.89.0.4");
@@ -83,8 +127,17 @@ fn traffic_outlives_daemons_and_the_gateway() {
     let observer = site.cluster.node(survivor);
     let failed = gateway_of(&observer.json(&show)).unwrap();
     assert_ne!(failed, *survivor, "a restart moved the gateway");
+    echo(site.lab().enter(OUTSIDE, || UdpSocket::bind("0.0.0.0:7")).unwrap());
+    let others = guests.iter().filter(|(node, _)| *node != failed);
+    let flows: Vec<UdpSocket> = others.map(|(_, guest)| udp_socket(guest, 0)).collect();
+    for flow in &flows {
+        wait_for_echo(flow, (OUTSIDE_ADDRESS, 7));
+    }
     site.lab().cut(&[&failed]).unwrap();
     observer.until(&show, "another gateway", |it| gateway_of(it).is_some_and(|new| new != failed));
+    for flow in &flows {
+        wait_for_echo(flow, (OUTSIDE_ADDRESS, 7));
+    }
     assert_eq!(answer(web, OUTSIDE_ADDRESS, 80), format!("outside sees {address}"));
     assert_eq!(site.wait_for_answer(OUTSIDE, address, 80), "web sees 10.89.0.4");
 }
