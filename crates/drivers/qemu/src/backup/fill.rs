@@ -14,16 +14,17 @@ impl Guest {
     pub(super) async fn fill(&self, disk: &DiskSource, bandwidth: Option<Bytes>) -> Result<Fill> {
         let Some(node) = self.node_at(disk).await? else { return Ok(Fill::NotOpen) };
         let id = format!("fill-{node}");
-        let jobs = self.call("query-jobs", Value::Null).await?;
-        let job = jobs.as_array().and_then(|jobs| jobs.iter().find(|job| job["id"] == id));
+        let jobs = self.call("query-block-jobs", Value::Null).await?;
+        let job = jobs.as_array().and_then(|jobs| jobs.iter().find(|job| job["device"] == id));
         if let Some(job) = job {
-            if job["status"] != "concluded" {
+            if job["status"] != "paused" || job["io-status"] == "ok" {
                 return Ok(Fill::Running);
             }
-            self.call("job-dismiss", json!({"id": id})).await?;
-            if let Some(reason) = job["error"].as_str() {
-                return Err(fill_error(disk, reason));
-            }
+            self.call("job-resume", json!({"id": id})).await?;
+            return Err(match disk.path() {
+                Some(path) if job["io-status"] == "nospace" => io_error::full(path),
+                _ => fill_error(disk, "a read or write failed"),
+            });
         }
         let nodes = self.block_nodes().await?;
         if node_backed_by(&nodes, disk).is_some_and(|info| info["backing_file_depth"] == 0) {
@@ -31,7 +32,9 @@ impl Guest {
             return Ok(Fill::Complete);
         }
         let speed = bandwidth.map_or(0, |limit| limit.0);
-        let job = json!({"job-id": id, "device": node, "speed": speed, "auto-dismiss": false});
+        // The job pauses to show an error, and vanishes when it is done. If it stayed until it is
+        // dismissed, QEMU 10.0 would crash in `query-named-block-nodes`.
+        let job = json!({"job-id": id, "device": node, "speed": speed, "on-error": "stop"});
         self.call("block-stream", job).await?;
         Ok(Fill::Running)
     }

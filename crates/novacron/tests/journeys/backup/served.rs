@@ -80,8 +80,11 @@ fn an_instant_restore_completes_under_a_running_guest() {
     daemon.run(&["delete", "web", "--force", "--yes"]);
     daemon.run(&["volume", "delete", "data", "--yes"]);
     daemon.run(&["backup", "restore", "one", "--instant", "--bandwidth", "2MiB"]);
+    let guest = pid_of(&daemon.vm("web"));
     disk.write(&daemon, 6900, 300, Some("written-meanwhile"));
     wait_until_filled(&daemon, "web-data");
+    disk.write(&daemon, 0, 1, Some("afterwards"));
+    assert_eq!(pid_of(&daemon.vm("web")), guest, "the guest kept running");
     daemon.run(&["backup", "delete", "one", "--yes"]);
     daemon.run(&["backup", "prune", "--grace", "0s"]);
     back_up(&daemon, "two");
