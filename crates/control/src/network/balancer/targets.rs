@@ -174,7 +174,7 @@ fn mode(state: &Snapshot, vm: &Object<Vm>) -> (TargetMode, Option<&'static str>)
         }
         _ => {}
     }
-    let Some(runtime) = status.runtime.as_ref().filter(|runtime| runtime.started.is_some()) else {
+    let Some(runtime) = &status.runtime else {
         return (TargetMode::Starting, Some("the VM is starting"));
     };
     let done = &runtime.done;
