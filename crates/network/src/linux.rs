@@ -52,8 +52,9 @@ pub struct LinuxNetworks {
 }
 
 impl LinuxNetworks {
-    /// Without `guest_user`, guests are not kept from the node's loopback addresses.
-    pub fn new(data_dir: &Path, guest_user: Option<GuestUser>) -> Self {
+    /// Without `guest_user`, guests run as root. With it and `block_loopback`, confined guests are
+    /// kept from the node's loopback addresses.
+    pub fn new(data_dir: &Path, guest_user: Option<GuestUser>, block_loopback: bool) -> Self {
         let dir = namespace::networks_dir(data_dir);
         // Tells the tables and files of two daemons on one machine apart.
         let hash = dir.as_os_str().as_encoded_bytes().iter().fold(0x811c_9dc5_u32, |hash, byte| {
@@ -61,7 +62,7 @@ impl LinuxNetworks {
         });
         let tag = format!("{hash:08x}");
         let public_dir = Path::new("/run").join(format!("novacron-{tag}"));
-        let host = Host::new(dir.join("host"), tag, guest_user);
+        let host = Host::new(dir.join("host"), tag, guest_user, block_loopback);
         let state = State { dir, public_dir, host, instances: BTreeMap::new() };
         Self { state: Arc::new(Mutex::new(state)) }
     }

@@ -40,15 +40,15 @@ pub fn driver(
     remarks: &mut Vec<String>,
 ) -> LinuxNetworks {
     let can_filter = missing_privilege().is_none() && find_program("nft").is_some();
-    let confined_user = guest_user.filter(|_| can_filter && !config.network.allow_loopback);
-    if confined_user.is_none() && !config.network.allow_loopback {
+    let block_loopback = !config.network.allow_loopback;
+    if block_loopback && !(can_filter && guest_user.is_some()) {
         remarks.push(
             "guests on user networks can reach this node's loopback addresses: blocking that needs \
              root, nft and a dedicated user for each guest"
                 .to_owned(),
         );
     }
-    LinuxNetworks::new(data.path(), confined_user)
+    LinuxNetworks::new(data.path(), guest_user, block_loopback && can_filter)
 }
 
 /// Gives a new installation its managed default network, if the settings name a subnet and this

@@ -20,20 +20,34 @@ pub(super) struct Host {
     marker: PathBuf,
     tag: String,
     guest_user: Option<GuestUser>,
+    block_loopback: bool,
     chains: Option<Vec<String>>,
     addresses: Option<BTreeSet<Ipv4Addr>>,
     translations: Option<Vec<Translation>>,
 }
 
 impl Host {
-    pub fn new(marker: PathBuf, tag: String, guest_user: Option<GuestUser>) -> Self {
-        Self { marker, tag, guest_user, chains: None, addresses: None, translations: None }
+    pub fn new(
+        marker: PathBuf,
+        tag: String,
+        guest_user: Option<GuestUser>,
+        block_loopback: bool,
+    ) -> Self {
+        Self {
+            marker,
+            tag,
+            guest_user,
+            block_loopback,
+            chains: None,
+            addresses: None,
+            translations: None,
+        }
     }
 
     pub fn apply_rules(&mut self, desired: &NodeNetworks, repair: bool) -> Result<()> {
-        let users = self.guest_user.into_iter();
+        let users = self.guest_user.filter(|_| self.block_loopback).into_iter();
         let confined = users.flat_map(|user| desired.confined.iter().copied().map(user)).collect();
-        let chains = host_rules::chains(desired, &confined);
+        let chains = host_rules::chains(desired, &confined, self.guest_user.is_none());
         let is_current = !repair && self.chains.as_ref() == Some(&chains);
         if is_current || (chains.is_empty() && !self.marker.exists()) {
             return Ok(());

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use novacron_model::compute::vm::Protocol;
+use novacron_model::network::addressing::HOST_BLOCK;
 
 use super::overlay::{HOST_ADDRESS, UPLINK_PREFIX, identifiers};
 use super::{VXLAN_PORT, base_chain, lines, set};
@@ -11,13 +12,19 @@ use crate::driver::{NetworkConfig, NodeNetworks, Translation};
 
 /// The connection mark of a port forward on one of the node's own addresses.
 const FORWARDED: &str = "0x10000000";
+/// The range of the guests' dedicated user ids.
+const GUEST_USERS: &str = "1879048192-2013265919";
 /// Queries of a network's DNS forwarder, which has the first host address of its block.
 const FROM_RESOLVER: &str =
     "ip saddr & 0.0.255.255 == 0.0.0.1 meta l4proto { tcp, udp } th dport 53";
 
 /// The chains of the table; none if the node needs no table. `confined` are the user ids that must
 /// not connect to loopback addresses.
-pub(super) fn chains(desired: &NodeNetworks, confined: &BTreeSet<u32>) -> Vec<String> {
+pub(super) fn chains(
+    desired: &NodeNetworks,
+    confined: &BTreeSet<u32>,
+    guests_are_root: bool,
+) -> Vec<String> {
     let overlays = desired.networks.iter().filter_map(NetworkConfig::overlay);
     let ids: Vec<u32> = overlays.flat_map(identifiers).collect();
     let (mut input, mut output) = (Vec::new(), Vec::new());
@@ -62,6 +69,10 @@ pub(super) fn chains(desired: &NodeNetworks, confined: &BTreeSet<u32>) -> Vec<St
         output.push(format!(
             "udp dport {VXLAN_PORT} meta skuid 0-4294967294 @th,96,8 {{ 0x6e, 0x6f }} drop"
         ));
+        // A user-mode network connects from the node, where it would reach every tenant's ports.
+        let guests = set([GUEST_USERS].into_iter().chain(guests_are_root.then_some("0")));
+        let to_ports = format!("ct original ip daddr {HOST_BLOCK} ip daddr != 255.255.255.255");
+        output.push(format!("meta skuid {guests} ct state new {to_ports} reject"));
         chains.push(base_chain("forwarding", "filter hook forward priority -1", &forward(desired)));
         chains.extend(translation(desired));
     }

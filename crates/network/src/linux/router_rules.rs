@@ -27,7 +27,7 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<String>
         "ct state established,related accept
          iifname up0 ip saddr {{ {subnet}, {NODE_BLOCK} }} drop
          ip daddr {{ {LINK_LOCAL_BLOCK}, {NODE_BLOCK}, 240.0.0.0-255.255.255.254 }} drop
-         oifname rt0 ct mark set {VIA_GATEWAY}
+         oifname \"rt0\" ct mark set {VIA_GATEWAY}
          oifname up0 ct mark set {VIA_UPLINK}
          oifname up0 udp dport {VXLAN_PORT} drop"
     ));

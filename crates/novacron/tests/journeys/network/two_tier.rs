@@ -97,18 +97,27 @@ fn tcp_connections_survive_a_live_migration() {
 }
 
 #[test]
-fn only_guests_of_the_operator_reach_the_nodes_loopback() {
+fn user_networks_reach_no_port_and_tenants_not_the_loopback() {
     let mut site = Site::start();
     let tenant = site.add_tenant("red");
     let listener = site.lab().enter("a", || TcpListener::bind("127.0.0.1:9000")).unwrap();
     super::fixture::greet(listener, "loopback");
+    let private = site.guest(&tenant, "db", "a", "");
+    super::fixture::serve(&private.netns, 9000, "private");
+    let host_address = private.port["spec"]["host_address"].as_str().unwrap();
+    site.wait_for_answer("a", host_address.parse().unwrap(), 9000);
     for (project, expected) in [("default", "loopback sees 127.0.0.1"), (tenant.as_str(), "")] {
         import(&site, project);
         site.run(&format!("--project {project} launch micro web {SMALL} --node-label host=a"));
         sh(&site, project, "web", "ip route | grep -q default");
-        let greeting =
-            sh(&site, project, "web", "sleep 2 | timeout 5 nc 10.0.2.2 9000 2>/dev/null; true");
-        assert_eq!(greeting.trim(), expected);
+        for (address, expected) in [("10.0.2.2", expected), (host_address, "")] {
+            let probe = format!("sleep 2 | timeout 5 nc {address} 9000 2>/dev/null; true");
+            assert_eq!(
+                sh(&site, project, "web", &probe).trim(),
+                expected,
+                "{project} to {address}"
+            );
+        }
         site.api.run(&words(&format!("--project {project} delete web --force --yes")));
     }
 }
