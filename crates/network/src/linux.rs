@@ -245,7 +245,7 @@ fn enable_bridge_conntrack(namespace: &Namespace) -> Result<()> {
     if namespace.sysctl(&settings).is_ok() {
         return Ok(());
     }
-    Namespace::HOST.run("modprobe", &["--all", "br_netfilter", "nf_conntrack"], "")?;
+    Namespace::HOST.run("modprobe", &["-a", "br_netfilter", "nf_conntrack"], "")?;
     namespace.sysctl(&settings)
 }
 

@@ -7,3 +7,4 @@ pub mod isolation;
 pub mod ports;
 pub mod routing;
 pub mod two_tier;
+pub mod vlan;
