@@ -135,18 +135,49 @@ fn inject(samples: &mut [Sample], kind: usize, random: &mut Random) {
     }
 }
 
+/// Turns a load into one of the kinds of series that monitoring systems record.
+fn measure(mut samples: Vec<Sample>, kind: usize, random: &mut Random) -> Vec<Sample> {
+    let (mut walk, mut regime, period) = (0.0, 0.0, 6 + random.index(300));
+    for (index, sample) in samples.iter_mut().enumerate() {
+        let load = sample.value;
+        walk = 0.999 * walk + 0.02 * random.normal();
+        if random.chance(0.01) {
+            regime = 1.0 - regime;
+        }
+        sample.value = match kind {
+            // A count with a heavy tail, a coarse gauge, and a mostly idle resource.
+            0 => (10.0 * load * load * (0.4 * random.normal()).exp()).round(),
+            1 => (load * 5.0).round(),
+            2 => {
+                if random.chance((0.05 * load).min(1.0)) {
+                    load * random.between(0.5, 1.5)
+                } else {
+                    0.0
+                }
+            }
+            // A periodic job, two modes of operation, and a wandering level.
+            3 => load + if index % period == 0 { 5.0 } else { 0.0 },
+            4 => load + 4.0 * regime,
+            5 => load + walk,
+            _ => load,
+        };
+    }
+    samples
+}
+
 #[expect(clippy::unnecessary_wraps, reason = "all benchmarks have one signature")]
 pub fn generated() -> Result<()> {
     let mut random = Random::new(1);
     let mut runs = Vec::new();
     let started = Instant::now();
-    for index in 0..180 {
+    for index in 0..360 {
         let count = [1500, 4000, 4000, 12_000][random.index(4)];
         let mut samples = Load::random(&mut random).generate(&mut random, 5 * MINUTE, count);
         let rows = [25, 65].map(|percent| count * (percent + random.index(30)) / 100);
         for (row, kind) in rows.into_iter().zip([index % 6, index / 6 % 6]) {
             inject(&mut samples[row..], kind, &mut random);
         }
+        let samples = measure(samples, random.index(7), &mut random);
         runs.push(Run::new(&samples, rows.map(|row| row - count / 40..=row + count / 40).to_vec()));
     }
     let micros = started.elapsed().as_secs_f64() * 1e6
