@@ -1,7 +1,7 @@
 //! Estimates how rare a value of a signal is, from the signal's largest past peaks.
 //!
-//! This is the peaks-over-threshold method with a Pareto tail (Hill's estimator), which is
-//! conservative for noise with lighter tails. The tail index has a conjugate prior, so that few
+//! This is the peaks-over-threshold method with a Weibull tail of shape one half, which lies
+//! between the tails of normal noise and of bursts. Its scale has a conjugate prior, so that few
 //! peaks give a cautious result. Peaks are maxima of blocks, because neighbours are correlated.
 
 use crate::stats::MovingAverage;
@@ -12,7 +12,7 @@ pub const BLOCK: usize = 32;
 const PEAKS: usize = 10;
 /// Peaks are forgotten after this many samples: four weeks at one sample a minute.
 pub const MEMORY: usize = 40_320;
-/// The prior is worth this many peaks, whose logarithmic excesses have this sum.
+/// The prior is worth this many peaks, whose excesses have this sum.
 const PRIOR_PEAKS: f64 = 2.0;
 const PRIOR_EXCESS: f64 = 0.15;
 
@@ -26,7 +26,7 @@ struct Tail {
     pending: [f64; 2],
     threshold: f64,
     scale: f64,
-    /// The number of peaks above the threshold, and the sum of their logarithmic excesses.
+    /// The number of peaks above the threshold, and the sum of their excesses.
     above: f64,
     excess: f64,
 }
@@ -43,8 +43,9 @@ impl Tail {
         }
     }
 
-    fn log_excess(&self, value: f64) -> f64 {
-        ((value - self.threshold) / self.scale).ln_1p()
+    /// The excess over the threshold, on a scale on which it is exponentially distributed.
+    fn excess_of(&self, value: f64) -> f64 {
+        2.0 * ((1.0 + (value - self.threshold) / self.scale).sqrt() - 1.0)
     }
 
     /// The decimal logarithm of the return period of `value`, given the samples in memory.
@@ -52,7 +53,7 @@ impl Tail {
         if value <= self.threshold + resolution {
             return 0.0;
         }
-        let relative = self.log_excess(value) / (self.excess + PRIOR_EXCESS);
+        let relative = self.excess_of(value) / (self.excess + PRIOR_EXCESS);
         (samples as f64 / self.above).log10()
             + (self.above + PRIOR_PEAKS) * (1.0 + relative).log10()
     }
@@ -73,7 +74,7 @@ impl Tail {
         self.threshold = self.peaks[above].0;
         self.scale = (self.threshold - center).abs().max(resolution);
         self.above = above as f64;
-        self.excess = self.peaks[..above].iter().map(|(peak, _)| self.log_excess(*peak)).sum();
+        self.excess = self.peaks[..above].iter().map(|(peak, _)| self.excess_of(*peak)).sum();
     }
 }
 
