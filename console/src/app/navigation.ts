@@ -5,7 +5,6 @@ import {
   Globe, Shield,
   Split,
   TrendingUp,
-  TrendingUp,
 } from 'lucide-react'
 
 export interface NavPage {

@@ -61,8 +61,7 @@ pub async fn recommend(
 
 fn size(vm: &Object<Vm>, [cpu, memory]: &[Vec<Sample>; 2], step: i64) -> Option<Recommendation> {
     let workload = |samples: &[Sample], size: f64| {
-        let shares =
-            samples.iter().map(|it| Sample::new(it.time, (it.value / size).clamp(0.0, 1.0)));
+        let shares = samples.iter().map(|it| Sample::new(it.time, (it.value / size).max(0.0)));
         classify(&shares.collect::<Vec<_>>(), step).ok()
     };
     let spec = &vm.spec;

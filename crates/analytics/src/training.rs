@@ -12,8 +12,8 @@ use novacron_model::monitoring::learned_model::{
     ANOMALY, CAPACITY, DurationCorrection, LOAD, MigrationSample, Training,
 };
 use novacron_model::monitoring::query::MetricsQuery;
-use novacron_model::{Error, Result, Time};
-use novacron_store::Snapshot;
+use novacron_model::{Error, Node, Result, Time};
+use novacron_store::{Snapshot, object};
 
 use crate::queries::{self, History, Range, Subject};
 use crate::{capacity, usage};
@@ -129,7 +129,8 @@ async fn on_capacity(metrics: &dyn MetricsQuery, state: &Snapshot, now: Time) ->
             uses_model,
         })
     });
-    let from = Time((now.0 - window.0 as i64 * 1000).max(0));
+    let founded = object::list::<Node>(state, None).iter().map(|node| node.meta.created).min();
+    let from = Time(now.0 - window.0 as i64 * 1000).max(founded.unwrap_or(now));
     let texts = ["mean absolute error of the used share of capacity", "no growth"];
     Ok(summarize([from, now], plan.items.len(), &scores.collect::<Vec<_>>(), texts))
 }
@@ -153,6 +154,7 @@ pub fn train_migration(samples: &[MigrationSample], now: Time) -> Training {
             baseline_error: it.baseline_error,
         }),
         correction: in_use.map(|it| DurationCorrection {
+            up_to_ms: it.up_to as u64,
             overhead_ms: it.offset.round() as u64,
             factor: (it.factor * 1000.0).round() as u64,
         }),

@@ -31,7 +31,7 @@ pub struct Workload {
     pub peak: f64,
 }
 
-/// Describes a series of utilizations from 0 to 1, averaged into steps of `step` milliseconds.
+/// Describes a series of utilizations, where 1 is all, averaged into steps of `step` milliseconds.
 pub fn classify(samples: &[Sample], step: i64) -> Result<Workload, Error> {
     let grid = Grid::new(samples, step, None)?;
     let mut values = grid.observed_values();
@@ -63,12 +63,13 @@ impl Workload {
     }
 
     /// The memory in bytes with which the peak is at most 75 %, in multiples of 256 MiB. It shrinks
-    /// only by a quarter or more, and grows only if the 99th percentile is above 90 %.
+    /// only by a quarter or more, and grows only if the 99th percentile is above 90 % or the
+    /// peak does not fit.
     pub fn memory(&self, current: u64) -> u64 {
         const UNIT: u64 = 256 << 20;
-        let units = (self.peak.min(1.0) / 0.75 * current as f64 / UNIT as f64).ceil().max(1.0);
+        let units = (self.peak / 0.75 * current as f64 / UNIT as f64).ceil().max(1.0);
         let needed = (units as u64).saturating_mul(UNIT);
-        if needed <= current / 4 * 3 || (needed > current && self.high > 0.9) {
+        if needed <= current / 4 * 3 || (needed > current && (self.high > 0.9 || self.peak > 1.0)) {
             needed
         } else {
             current

@@ -141,3 +141,22 @@ fn only_an_event_shortly_before_the_change_is_named() {
     assert_eq!(sources(&step_at(60, 1.0, 9.0), &[], &events), [Source::Event(1)]);
     assert!(sources(&[], &[], &events).is_empty());
 }
+
+#[test]
+fn a_constant_series_with_gaps_has_no_anomaly() {
+    for level in [0.0, 0.1, 1e12] {
+        let value = |index: i64| if index % 100 == 99 { f64::NAN } else { level };
+        let samples: Vec<Sample> =
+            (0..1000).map(|i| Sample::new(i * 5 * MINUTE, value(i))).collect();
+        assert!(verdicts(&samples).iter().all(|verdict| !verdict.anomalous), "{level}");
+    }
+}
+
+#[test]
+fn a_season_that_moves_by_an_hour_is_learned_again() {
+    let mut samples = series(Load { daily: 0.6, noise: 0.03, ..Load::default() }, 20 * 288);
+    samples.drain(10 * 288..10 * 288 + 12);
+    samples[10 * 288..].iter_mut().for_each(|sample| sample.time -= 60 * MINUTE);
+    let late: Vec<usize> = alarms(&samples).into_iter().filter(|index| *index > 12 * 288).collect();
+    assert!(late.is_empty(), "{late:?}");
+}

@@ -176,3 +176,13 @@ fn workloads_are_classified_and_sized() {
     assert_eq!(steady.memory(4 << 30), 1280 << 20);
     assert_eq!([workload(flat, 0.7).vcpus(4), workload(flat, 0.9).vcpus(4)], [4, 6]);
 }
+
+#[test]
+fn recommended_memory_is_never_below_the_peak() {
+    // A peak above 1 is from before the VM was made smaller.
+    for (usual, peak) in [(0.1, 0.7), (0.1, 0.99), (3.0, 3.0), (0.5, 2.0)] {
+        let used = from_fn(STEP, 500, |index| if index == 250 { peak } else { usual });
+        let mib = u32::try_from(classify(&used, STEP).unwrap().memory(4 << 30) >> 20).unwrap();
+        assert!(f64::from(mib) >= peak * 4096.0, "{usual} {peak}: {mib}");
+    }
+}

@@ -11,7 +11,7 @@ use super::operation::Operation;
 
 pub(super) fn add(paths: &mut Map<String, Value>) {
     let text = json!({ "type": "string" });
-    Operation::new("metrics", "list_anomalies", "Lists the anomalies of the last 30 days.")
+    Operation::new("metrics", "get_anomalies", "Lists the anomalies of the last 30 days.")
         .describe("The result holds only the subjects and causes that the caller may read.")
         .query("project", &text, "Only the anomalies of this project.")
         .json_response(200, "The anomalies.", "AnomalyList")
@@ -22,7 +22,7 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
         .json_response(200, "The scores and the anomalies.", "Detection")
         .problems(&[422])
         .at(paths, "post", "/v1/anomalies/detect");
-    Operation::new("metrics", "create_forecast", "Forecasts a stored or supplied series.")
+    Operation::new("metrics", "get_forecast", "Forecasts a stored or supplied series.")
         .describe("Nothing is stored. A stored series must be one that the caller may read.")
         .json_body(true, "ForecastRequest")
         .json_response(200, "The forecast.", "Forecast")
@@ -33,7 +33,7 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
         .json_response(200, "The outlook of each resource.", "CapacityPlan")
         .problems(&[406, 422, 504])
         .at(paths, "get", "/v1/cluster/capacity-plan");
-    Operation::new("vms", "list_recommendations", "Classifies and sizes the VMs of a project.")
+    Operation::new("vms", "get_recommendations", "Classifies and sizes the VMs of a project.")
         .describe("To apply a recommendation, patch the VM's `cpus` and `memory`.")
         .query("window", &text, "The history to size for; `7d` by default.")
         .json_response(200, "The recommendations.", "RecommendationList")

@@ -33,7 +33,10 @@ const NOUN: ResourceKind<Model> = ResourceKind::new(&[
         let correction = model.status.training.as_ref().and_then(|it| it.correction);
         text(&correction.map(|it| {
             let (whole, thousandths) = (it.factor / 1000, it.factor % 1000);
-            format!("{} ms + {whole}.{thousandths:03} × formula", it.overhead_ms)
+            format!(
+                "{} ms + {whole}.{thousandths:03} × formula up to {} ms",
+                it.overhead_ms, it.up_to_ms
+            )
         }))
     }),
     Column::elapsed("Trained", |model| model.status.attempt.as_ref().map(|it| it.finished)),

@@ -77,7 +77,7 @@ fn a_model_is_scheduled_once_per_interval_and_only_with_input() {
 fn the_task_of_a_migration_shows_the_corrected_forecast() {
     let mut world = World::new(&[("n1", 8, 33), ("n2", 8, 17)]);
     install(&mut world);
-    let correction = DurationCorrection { overhead_ms: 300, factor: 2000 };
+    let correction = DurationCorrection { overhead_ms: 300, factor: 2000, up_to_ms: 60_000 };
     train(&mut world, MIGRATION, Ok(training(Some(correction))));
     world.create::<Vm>("web", json!({"run": "running"})).unwrap();
     world.run();

@@ -104,11 +104,15 @@ pub struct DurationCorrection {
     pub overhead_ms: u64,
     /// The factor in thousandths.
     pub factor: u64,
+    /// The longest prediction that was learned from. The factor does not apply beyond it.
+    pub up_to_ms: u64,
 }
 
 impl DurationCorrection {
     pub fn apply(self, formula_ms: u64) -> u64 {
-        (formula_ms.saturating_mul(self.factor) / 1000).saturating_add(self.overhead_ms)
+        let known = formula_ms.min(self.up_to_ms);
+        let scaled = known.saturating_mul(self.factor) / 1000;
+        scaled.saturating_add(formula_ms - known).saturating_add(self.overhead_ms)
     }
 }
 
