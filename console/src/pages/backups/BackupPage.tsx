@@ -86,7 +86,7 @@ function BootTestPanel({ backup }: { backup: Backup }) {
         <DetailList details={[
           ['Result', <><StateMark state={state} /> {result?.reason}</>],
           ['Tested', <Ago time={result?.time} />],
-          ['Boot time', typeof result?.boot_ms === 'number' ? [span(result.boot_ms), words(probe?.signal ?? '')].filter(Boolean).join(' until the ') : <Dash />],
+          ['Boot time', typeof result?.boot_ms === 'number' ? [span(result.boot_ms), words(probe?.signal ?? '')].filter(Boolean).join(', detected by ') : <Dash />],
         ]} />
       ) : (
         <>

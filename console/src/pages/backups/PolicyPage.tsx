@@ -3,7 +3,7 @@ import { useParams } from '@tanstack/react-router'
 import { useList, useObject } from '../../api/queries'
 import type { BackupPolicy } from '../../api/types'
 import { Dash } from '../../components/cells'
-import { bytes, dateTime, span, words } from '../../components/format'
+import { bytes, count, dateTime, span, words } from '../../components/format'
 import { notifyError } from '../../components/notices'
 import { DetailList, Loaded, Meter, Page, Panel } from '../../components/Page'
 import { sentence } from '../../components/Problem'
@@ -85,7 +85,7 @@ function Run({ policy: { status } }: { policy: BackupPolicy }) {
         ['Result', run.finished ? <StateMark state={run.errors.length > 0 ? 'failed' : 'succeeded'} /> : <StateMark state="in_progress" word={words(run.step)} />],
         ['Started', dateTime(run.started)],
         ['Duration', run.finished ? span(Date.parse(run.finished) - Date.parse(run.started)) : <Dash />],
-        ['Backed up', `${succeeded} of ${run.vms.length} VMs`],
+        ['Backed up', `${succeeded} of ${count(run.vms.length, 'VM')}`],
       ]} />
       {[...run.errors, ...retries].map((text, index) => <p key={index} className="wrap-anywhere text-bad">{sentence(text)}</p>)}
     </Panel>

@@ -49,7 +49,7 @@ export function SyncDialog({ project, from, onClose }: { project: string; from: 
   const to = values.to || (targets[0] ?? '')
   const submit = () => startJob(project, 'sync', { from, repository: to, bandwidth: quantityField('spec.bandwidth', values.bandwidth, 'bandwidth') })
   return (
-    <FormDialog title={`Copy the backups in ${from}`} submit="Copy" onSubmit={submit} onClose={onClose} disabled={!to}>
+    <FormDialog title={`Copy the backups in ${from}`} submit="Copy backups" onSubmit={submit} onClose={onClose} disabled={!to}>
       {(problem) => targets.length === 0 ? <p>There is no second repository.</p> : (
         <>
           <SelectField label="To repository" data-autofocus="" hint="Only the data that it lacks is transferred" options={choices(targets)} {...bind('to', problem, 'spec.repository')} value={to} />

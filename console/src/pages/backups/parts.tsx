@@ -90,7 +90,7 @@ export function Reason({ text, failed }: { text?: string | null; failed: boolean
   return <p className={`mb-3 rounded-md px-3 py-2 wrap-anywhere ${failed ? 'bg-bad-soft text-bad' : 'bg-warn-soft text-warn'}`}>{sentence(text)}</p>
 }
 
-/** A small table whose first cell in each row is unique. */
+/** A small table. Long text belongs in its last column. */
 export function Rows({ label, titles, rows }: { label: string; titles: string[]; rows: [key: string, cells: ReactNode[]][] }) {
   return (
     <table className="w-full text-left max-md:text-xs [&_tr>*]:py-2 [&_tr>*]:pr-3" aria-label={label}>
@@ -99,7 +99,7 @@ export function Rows({ label, titles, rows }: { label: string; titles: string[];
       </thead>
       <tbody className="*:border-t *:border-line">
         {rows.map(([key, cells]) => (
-          <tr key={key} data-name={key}>{cells.map((cell, index) => <td key={titles[index]} className="wrap-anywhere">{cell}</td>)}</tr>
+          <tr key={key} data-name={key}>{cells.map((cell, index) => <td key={titles[index]} className="last:wrap-anywhere md:not-last:whitespace-nowrap">{cell}</td>)}</tr>
         ))}
       </tbody>
     </table>
