@@ -89,6 +89,13 @@ pub fn is_settling(group: &Object<ScalingGroup>, now: Time) -> bool {
     members.iter().any(|it| it.phase == MemberPhase::Serving && it.since.plus(window) > now)
 }
 
+/// Whether a member has just become unhealthy. An overloaded group completes fewer requests, which
+/// must not look like less load.
+fn is_ailing(group: &Object<ScalingGroup>, now: Time) -> bool {
+    let (members, timeout) = (&group.status.fleet.members, group.spec.health.timeout);
+    members.iter().any(|it| it.phase == MemberPhase::Unhealthy && it.since.plus(timeout) > now)
+}
+
 /// Interprets the result of [`query`]. Values that are not finite count as missing.
 pub fn read(
     group: &Object<ScalingGroup>,
@@ -116,7 +123,7 @@ pub fn read(
     let complete = if is_per_member {
         count >= group.status.serving
     } else {
-        !result.is_partial() && count as usize == result.series.len()
+        !result.is_partial() && count as usize == result.series.len() && !is_ailing(group, now)
     };
     let (total, average) = match signal.metric {
         ScalingMetric::Cpu | ScalingMetric::Memory => (sum, sum / f64::from(count)),

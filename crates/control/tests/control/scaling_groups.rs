@@ -155,7 +155,11 @@ fn an_exhausted_quota_is_reported_and_retried() {
     let blocked = status(&world);
     assert_eq!((blocked.state, blocked.serving), (ScalingGroupState::Blocked, 2));
     assert!(blocked.reason.unwrap().contains("no more than 2 VMs"));
+    let group = Key::from(world.key::<ScalingGroup>("web"));
+    let retry_at = plan_object(&world.snapshot(), &group, world.now).wake.unwrap();
     world.set::<Quota>("project.default", &json!({"hard": {"vms": 3}})).unwrap();
+    world.now = retry_at;
+    world.plan(&group);
     pass(&mut world, 10);
     assert_eq!((status(&world).state, status(&world).serving), (ScalingGroupState::Steady, 3));
 }

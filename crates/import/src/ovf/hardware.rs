@@ -19,7 +19,8 @@ fn field<'a>(item: &Item<'a>, name: &str) -> Option<&'a str> {
 pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definition) -> Result<()> {
     let items = items(hardware, package.configuration)?;
     let mut attached = BTreeSet::new();
-    for (position, item) in items.iter().enumerate() {
+    for position in device_order(&items) {
+        let item = &items[position];
         let label = ["ElementName", "Caption"].into_iter().find_map(|name| field(item, name));
         let slot = label.map_or_else(|| format!("item {}", position + 1), printable);
         let resource = field(item, "HostResource").and_then(|path| path.rsplit('/').next());
@@ -60,6 +61,36 @@ pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definitio
         vm.changed("memory", "not stated → 1 GiB");
     }
     Ok(())
+}
+
+/// The positions of the items, with the disks of each controller type sorted by their address.
+fn device_order(items: &[Item<'_>]) -> Vec<usize> {
+    let mut by_type: BTreeMap<Option<&str>, Vec<_>> = BTreeMap::new();
+    for (position, item) in items.iter().enumerate() {
+        if let (Some("17" | "31"), Some(parent)) =
+            (field(item, "ResourceType"), parent(item, items))
+        {
+            let address = |item: &Item<'_>, name: &str| field(item, name)?.parse::<u32>().ok();
+            let bus = address(&items[parent], "Address");
+            let disks = by_type.entry(field(&items[parent], "ResourceType")).or_default();
+            disks.push((bus, parent, address(item, "AddressOnParent"), position));
+        }
+    }
+    let mut order: Vec<usize> = (0..items.len()).collect();
+    for listed in by_type.into_values() {
+        let mut sorted = listed.clone();
+        sorted.sort_unstable();
+        for ((.., place), (.., position)) in listed.into_iter().zip(sorted) {
+            order[place] = position;
+        }
+    }
+    order
+}
+
+/// The position of a device's controller.
+fn parent(device: &Item<'_>, items: &[Item<'_>]) -> Option<usize> {
+    let id = field(device, "Parent")?;
+    items.iter().position(|item| field(item, "InstanceID") == Some(id))
 }
 
 /// The items of a configuration. Those with the same `InstanceID` are merged, and later values win.
@@ -141,8 +172,7 @@ fn nic(package: &Package<'_>, item: &Item<'_>, slot: &str, vm: &mut Definition) 
 }
 
 fn controller<'a>(disk: &Item<'a>, items: &[Item<'a>]) -> &'a str {
-    let id = field(disk, "Parent");
-    let Some(parent) = items.iter().find(|it| id.is_some() && field(it, "InstanceID") == id) else {
+    let Some(parent) = parent(disk, items).map(|position| &items[position]) else {
         return "unknown controller";
     };
     // The subtype may list alternatives.

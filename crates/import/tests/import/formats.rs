@@ -175,3 +175,27 @@ fn the_values_of_unknown_settings_are_not_shown() {
         assert!(!format!("{:?}", definition(text)).contains("secret"));
     }
 }
+
+#[test]
+fn ovf_disks_are_ordered_by_controller_and_address() {
+    let controller = |id: u32, bus: u32| {
+        let fields = format!("<InstanceID>{id}</InstanceID><Address>{bus}</Address>");
+        format!("<Item><ResourceType>6</ResourceType>{fields}</Item>")
+    };
+    let (mut files, mut items) = (Vec::new(), vec![controller(3, 1), controller(4, 0)]);
+    for (name, parent, unit) in [("c", 3, 0), ("b", 4, 10), ("a", 4, 2)] {
+        files.push(format!("<File id='{name}' href='{name}'/>"));
+        items.push(format!(
+            "<Item><ResourceType>17</ResourceType><HostResource>/file/{name}</HostResource>
+            <Parent>{parent}</Parent><AddressOnParent>{unit}</AddressOnParent></Item>"
+        ));
+    }
+    let (files, items) = (files.concat(), items.concat());
+    let text = format!(
+        "<Envelope><References>{files}</References><VirtualSystem id='vm'>
+        <VirtualHardwareSection>{items}</VirtualHardwareSection></VirtualSystem></Envelope>"
+    );
+    let disks = read(&text, &Options::default()).unwrap().disks;
+    let sources: Vec<_> = disks.into_iter().filter_map(|disk| disk.source).collect();
+    assert_eq!(sources, ["a", "b", "c"]);
+}

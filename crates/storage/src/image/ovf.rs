@@ -30,7 +30,7 @@ impl Ovf {
         Ok(Self(vm))
     }
 
-    /// The disks in the order in which the hardware section attaches them.
+    /// The disks in the order of their addresses.
     pub fn disks(&self) -> Vec<DiskSource> {
         let disks = self.0.disks.iter().map(|disk| match &disk.source {
             Some(file) => DiskSource::File(file.clone()),

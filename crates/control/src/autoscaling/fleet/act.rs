@@ -116,8 +116,10 @@ impl Context<'_> {
     fn remove(&mut self, position: usize, reason: &str, level: Level) -> Result<Txn> {
         let member = self.fleet.members[position].clone();
         let vm = self.existing_vm(position)?;
+        // A guest that is still booting would ignore the request to shut down.
+        let has_served = !member.reserve && member.ready.is_some();
         let needs_drain =
-            !member.reserve && vm.status.state == VmState::Running && !self.is_on_lost_node(vm);
+            has_served && vm.status.state == VmState::Running && !self.is_on_lost_node(vm);
         let txn = if needs_drain {
             let body = StopRequest { timeout: None, force: true };
             let txn = self.admit(|request| vm::stop(request, vm, &body))?;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::load::Load;
 use crate::support::daemon::{Daemon, eventually, free_port};
@@ -11,8 +11,7 @@ use crate::support::daemon::{Daemon, eventually, free_port};
 /// Requests per second. One member carries the low rate, and the high rate needs two.
 const LOW: u32 = 2;
 const HIGH: u32 = 12;
-const POLICY: &str =
-    "--min 1 --max 2 --target requests=8 --interval 1s --window 4s --stabilization 2s";
+const POLICY: &str = "--min 1 --max 2 --target requests=8 --interval 1s --window 4s";
 const SHOW: [&str; 3] = ["scaling-group", "show", "web"];
 
 fn run(daemon: &Daemon, line: &str) {
@@ -27,8 +26,15 @@ fn start(dir: &Path, flags: &str) -> (Daemon, u16) {
     daemon.up();
     daemon.import_micro();
     let port = free_port();
-    let targets = "--target-label tier=web --target-port 80 --health http:/";
-    run(&daemon, &format!("lb create shop --listen http:{port} --address 127.0.0.1 {targets}"));
+    // An emulated guest responds slowly while another one boots.
+    let health = json!({"kind": "http", "interval": 1, "timeout": 10, "fall": 10});
+    let backend = json!({"name": "web", "labels": {"tier": "web"}, "port": 80, "health": health});
+    let listener = json!({"protocol": "http", "port": port});
+    let spec = json!({"address": "127.0.0.1", "listeners": [listener], "backends": [backend]});
+    let balancer = json!({"kind": "load-balancer", "meta": {"name": "shop"}, "spec": spec});
+    let file = dir.join("shop.json");
+    std::fs::write(&file, balancer.to_string()).unwrap();
+    daemon.run(&["apply", "-f", file.to_str().unwrap()]);
     run(&daemon, "create web --image micro --cpus 1 --memory 128MiB");
     run(&daemon, "template create web-v1 --from web");
     run(&daemon, &format!("scaling-group create web --template web-v1 --lb shop {POLICY} {flags}"));
@@ -78,7 +84,7 @@ fn a_warm_member_serves_without_booting() {
 #[test]
 fn a_group_grows_ahead_of_the_fourth_peak_and_shrinks_without_failed_requests() {
     let dir = tempfile::tempdir().unwrap();
-    let (daemon, port) = start(dir.path(), "");
+    let (daemon, port) = start(dir.path(), "--stabilization 5s");
     let startup = until_serving(&daemon, 1)["status"]["fleet"]["startup"].as_u64().unwrap();
     // The group can shrink between two peaks only if they are more than a start-up time apart.
     let (season, peak) = (Duration::from_secs(startup * 3 / 2 + 35), Duration::from_secs(12));
