@@ -41,7 +41,12 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     }
     resolve_members(&state, &mut applied.resolved, repair).await;
     let wanted = desired::of_node(&state, &node.config.node, &applied.resolved);
-    let failures = node.config.network.apply(wanted, repair).await;
+    // A failure outlasts the need for its network until the next repair. Otherwise two nodes that
+    // both fail would hand the gateway back and forth without a pause.
+    let mut earlier = std::mem::take(&mut applied.failures.networks);
+    earlier.retain(|uid, _| !repair && wanted.networks.iter().all(|network| network.uid != *uid));
+    let mut failures = node.config.network.apply(wanted, repair).await;
+    failures.networks.extend(earlier);
     if let Some(error) = failures.host.as_ref().filter(|_| applied.failures.host != failures.host) {
         tracing::warn!(%error, "cannot apply the node's firewall rules and floating IPs");
     }

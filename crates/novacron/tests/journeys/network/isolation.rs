@@ -6,7 +6,7 @@ use std::time::Duration;
 use novacron_lab::StandInGuest;
 
 use super::fixture::{OUTSIDE, Site, answer, ask, greet, serve, words};
-use crate::support::daemon::{Daemon, TIMEOUT, eventually};
+use crate::support::daemon::{Daemon, TIMEOUT, eventually, state_of};
 
 /// Receives datagrams on port 9.
 fn sink(guest: &StandInGuest) -> UdpSocket {
@@ -162,4 +162,20 @@ fn parallel_creates_get_different_addresses_until_the_subnet_is_exhausted() {
     }
     let message = daemon.fails_with(4, &words("create late --network tiny"));
     assert!(message.contains("network \"tiny\" has no free address"), "{message}");
+}
+
+#[test]
+fn a_guest_does_not_start_until_its_network_is_in_effect() {
+    let mut site = Site::start();
+    site.run("network create app --subnet 10.10.0.0/24");
+    // Somebody else's link has the name of the network's uplink.
+    let link = format!("ncu{}", site.json("network show app")["status"]["segment"]["number"]);
+    site.lab().shell("a", &format!("ip link add {link} type bridge")).unwrap();
+    site.run("create web --cpus 1 --memory 32MiB --node-label host=a --network app");
+    site.run("start web --no-wait");
+    let refused = site.api.vm_until("web", "a refused start", |vm| state_of(vm) == "failed");
+    assert!(refused["status"]["runtime"]["pid"].is_null(), "{refused}");
+    assert!(refused["status"]["reason"].to_string().contains("File exists"), "{refused}");
+    site.lab().shell("a", &format!("ip link delete {link} type bridge")).unwrap();
+    site.api.retry_until_success(TIMEOUT, &["start", "web"]);
 }
