@@ -2,5 +2,6 @@
 
 mod alerts;
 mod noisy_neighbour;
+mod predictions;
 mod receiver;
 mod traces;
