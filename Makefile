@@ -12,7 +12,7 @@ CARGO := setup/build-cache cargo
 XTASK := $(CARGO_TARGET_DIR)/debug/xtask
 RELEASE_BINARY := $(CARGO_TARGET_DIR)/release/novacron
 
-.PHONY: help demo demo-stop demo-clean setup console build release package install uninstall \
+.PHONY: help demo demo-stop demo-clean bench-models setup console build release package install uninstall \
 	test nightly check audit fix docs bench
 
 help: ## list the targets
@@ -81,6 +81,10 @@ docs: build ## regenerate docs/reference/ and the console's API types
 	@setup/console --dependencies
 	cd console && npm run --silent types
 
-bench: setup build release ## run the benchmarks on the release binary; writes docs/benchmarks.md
+bench-models: setup ## score the models on generated series, and on the public data in NOVACRON_DATA
+	@setup/install bench
+	$(CARGO) run --quiet --locked --release --package novacron-ml --example models
+
+bench: setup build release bench-models ## run the benchmarks on the release binary; writes docs/benchmarks.md
 	@setup/install bench
 	$(CARGO) run --quiet --locked --release --package xtask -- bench
