@@ -95,7 +95,11 @@ fn start_vm(
 ) -> Result<()> {
     let backup = entry.backup.as_ref().and_then(|name| controller.get::<Backup>(name));
     let backup = backup.ok_or_else(|| {
-        Error::conflict(format!("repository \"{}\" has no backup of it", plan.spec.repository))
+        let scan_error = plan.status.readiness.as_ref().and_then(|it| it.scan_error.as_ref());
+        Error::conflict(match scan_error {
+            Some(error) => format!("no backup of it is known, and the scan failed: {error}"),
+            None => format!("repository \"{}\" has no backup of it", plan.spec.repository),
+        })
     })?;
     let mut body = failover_request(controller, plan, &backup)?;
     if mode == DrMode::Test {
