@@ -172,24 +172,8 @@ pub enum Command {
     /// Query the metrics history of the cluster
     #[command(subcommand)]
     Metrics(monitoring::query::MetricsCommand),
-    /// List and silence alerts
-    #[command(subcommand)]
-    Alert(monitoring::alert::AlertCommand),
-    /// Manage the rules that raise alerts
-    #[command(subcommand)]
-    AlertRule(StandardCommand<novacron_model::AlertRule>),
-    /// Manage where notifications of alerts are sent
-    #[command(subcommand)]
-    AlertRoute(monitoring::alert_route::AlertRouteCommand),
-    /// Manage silences, which suppress notifications of alerts
-    #[command(subcommand)]
-    Silence(StandardCommand<novacron_model::Silence>),
-    /// Manage the saved dashboards of the web console
-    #[command(subcommand)]
-    Dashboard(StandardCommand<novacron_model::Dashboard>),
-    /// Show where a task spent its time
-    #[command(subcommand)]
-    Trace(monitoring::trace::TraceCommand),
+    #[command(flatten)]
+    Alerting(monitoring::alerting::AlertingCommand),
     /// List anomalies with their likely causes, or find them in a file
     #[command(subcommand)]
     Anomaly(monitoring::anomaly::AnomalyCommand),
@@ -312,12 +296,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Grant(command) => identity::grant::run(&session, command).await,
         Command::Task(command) => task::run(&session, command).await,
         Command::Metrics(command) => monitoring::query::run(&session, globals, command).await,
-        Command::Alert(command) => monitoring::alert::run(&session, command).await,
-        Command::AlertRule(command) => command.run(&session).await,
-        Command::AlertRoute(command) => monitoring::alert_route::run(&session, command).await,
-        Command::Silence(command) => command.run(&session).await,
-        Command::Dashboard(command) => command.run(&session).await,
-        Command::Trace(command) => monitoring::trace::run(&session, command).await,
+        Command::Alerting(command) => monitoring::alerting::run(&session, command).await,
         Command::Anomaly(command) => monitoring::anomaly::run(&session, globals, command).await,
         Command::Forecast(command) => monitoring::forecast::run(&session, globals, command).await,
         Command::Recommend(args) => monitoring::recommend::run(&session, &args).await,

@@ -3,6 +3,7 @@
 pub mod alert;
 pub mod alert_route;
 pub mod alert_rule;
+pub mod alerting;
 pub mod anomaly;
 pub mod audit;
 pub mod dashboard;
