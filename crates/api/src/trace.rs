@@ -53,7 +53,8 @@ pub async fn propagate(State(api): State<Arc<Api>>, mut request: Request, next: 
     if status.is_server_error() {
         span.fail(status);
     }
-    let is_relayed_task = status == StatusCode::ACCEPTED;
+    let is_relayed_task =
+        status == StatusCode::ACCEPTED || response.headers().contains_key("novacron-task");
     if is_relayed_task || (given.is_some() && sampled && status != StatusCode::UNAUTHORIZED) {
         span.keep();
     }

@@ -1,5 +1,6 @@
 //! The scopes of alert routes and silences, and access to traces.
 
+use novacron_store::{Key, Put, Store, Txn, version};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -44,6 +45,8 @@ async fn only_system_wide_roles_see_and_change_cluster_objects() {
 async fn a_task_shows_only_its_own_part_of_a_shared_trace() {
     let server = Server::start().await;
     let id = "4bf92f3577b34da6a3ce929d0e0e4736";
+    let puts = vec![Put::json(Key::new(version::ACTIVE), &version::TRACING).unwrap()];
+    server.store.commit(Txn { puts, ..Txn::new() }).await.unwrap();
     let mut tasks = Vec::new();
     for name in ["a", "b"] {
         let draft = json!({"meta": {"name": name}, "spec": {"cpus": 1, "memory": "64MiB"}});

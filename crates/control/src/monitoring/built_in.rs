@@ -11,6 +11,7 @@ use novacron_store::{Snapshot, Txn, object, version};
 use uuid::Uuid;
 
 use super::{Finding, checks, predictions};
+use crate::cluster::member::version::require;
 
 /// The owner of built-in rules and of alerts, and the actor of their events.
 pub const OWNER: &str = "alerting";
@@ -69,7 +70,7 @@ pub fn find(rule: &Object<AlertRule>) -> Option<&'static BuiltIn> {
 /// Creates the built-in rules that are not stored yet.
 pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid) -> Result<Txn> {
     let mut txn = Txn::new();
-    if version::active(state.state()) < version::ALERTS {
+    if require(state, version::ALERTS, "an alert rule").is_err() {
         return Ok(txn);
     }
     let scope = Some(object::expect::<Project>(state, None, project::DEFAULT)?.meta.uid);

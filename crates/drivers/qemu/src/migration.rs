@@ -94,6 +94,9 @@ impl Migration for QemuHypervisor {
         let streams = guest.migrate(false).await?;
         guest.run.mark_sending(params.id, false)?;
         let drive = guest.drive_migration(params.max_downtime, with_disks);
+        // The span covers the transfer. The commands that poll it are left out.
+        let span = novacron_trace::Span::child("qmp: transfer the guest");
+        let drive = futures::FutureExt::inspect(drive, move |()| drop(span));
         tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(drive));
         Ok(streams)
     }

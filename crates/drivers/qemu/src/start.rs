@@ -65,7 +65,8 @@ impl Shared {
             return Err(error);
         }
         let configure = async {
-            guest.qmp().await?;
+            let span = novacron_trace::Span::child("qmp: connect");
+            span.finish(guest.qmp().await)?;
             if let Some(affinity) = &machine.affinity {
                 guest.set_affinity(affinity).await?;
             }

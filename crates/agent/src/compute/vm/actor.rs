@@ -152,8 +152,7 @@ impl Actor {
         let skip_report =
             matches!(then, Step::Leave | Step::Do(Effect::CleanUp)) || !view.is_placed_here();
         if !skip_report && vm.meta.deleting.is_none() {
-            let span = crate::trace::span(&state, &key, "report status").optional();
-            if let Err(error) = span.scope(self.report(&state, &vm, &runtime, &then)).await {
+            if let Err(error) = self.report(&state, &vm, &runtime, &then).await {
                 report::warn(&key, &error);
                 return Ok(Next::BackOff);
             }
@@ -426,7 +425,8 @@ impl Actor {
         if step_of(runtime.state).is_none() {
             report::add_log(&mut txn, node, state, key, vm.meta.uid).map_err(unwritable)?;
         }
-        node.commit(txn).await?;
+        let span = crate::trace::span(state, key, "report status");
+        span.scope(async { node.commit(txn).await }).await?;
         self.log_changes(&old, runtime, &new_events);
         Ok(())
     }

@@ -47,7 +47,7 @@ fn a_trace_reaches_from_the_request_to_qmp_on_a_worker() {
         "a raft: commit",
         "a scheduler: place vm",
         "w agent: start",
-        "w qmp: cont",
+        "w qmp: connect",
         "w raft: commit through a replica",
         "a control: reconcile task",
     ];
@@ -57,7 +57,11 @@ fn a_trace_reaches_from_the_request_to_qmp_on_a_worker() {
         let steps: Vec<_> = spans.map(|it| text(&it["node"]) + " " + &text(&it["name"])).collect();
         expected.iter().all(|step| steps.iter().any(|found| found == step))
     });
-    assert!(client.run(&["trace", "show", &task]).contains("qmp: cont"));
+    let pause = client.run(&["pause", "web", "--no-wait"]);
+    client.run(&["task", "wait", pause.trim()]);
+    eventually("a QMP command", || {
+        client.run(&["trace", "show", pause.trim()]).contains("qmp: stop")
+    });
 
     collector.set_down(false);
     let count = trace["spans"].as_array().unwrap().len();
