@@ -95,17 +95,7 @@ impl Shared {
         taps: BTreeMap<usize, Tap>,
         host_devices: Vec<ClaimedDevice>,
     ) -> Result<u32> {
-        for drive in &machine.drives {
-            // QEMU ignores the header's backing file: it is given the image explicitly, or none.
-            if let Some(path) = drive.source.path() {
-                qcow2::check_names((path, drive.format), true)?;
-            }
-        }
-        // Remove the markers of the previous process.
-        run.unmark()?;
-        if needs_extra_ports(&machine.devices) {
-            run.mark(Marker::DisksChanged)?;
-        }
+        prepare_run(machine, run)?;
         let user = self.own_users.then(|| user::uid_for(machine.uid));
         let work_dir = run.create_work_dir(user)?;
         machine.drives.iter().try_for_each(|drive| super::disk_source::link_sockets(run, drive))?;
@@ -128,15 +118,7 @@ impl Shared {
             firmware,
             tpm: tpm.as_ref().map(AsRawFd::as_raw_fd),
             taps: &taps,
-            backends: command::Backends {
-                no_json_netdev: self.features.no_json_netdev,
-                host_devices,
-                disks: machine
-                    .drives
-                    .iter()
-                    .map(|drive| DiskIo::for_drive(drive, machine.tuning.as_ref()))
-                    .collect(),
-            },
+            backends: self.backends(machine, host_devices),
             pid_file: &run.pid_file(),
             serial_log: serial_log.live_path(),
             qmp,
@@ -171,6 +153,12 @@ impl Shared {
         launch.start().map_err(|error| no_qemu(&self.config.binary, &error))
     }
 
+    fn backends(&self, machine: &Machine, host_devices: Vec<ClaimedDevice>) -> command::Backends {
+        let disks = machine.drives.iter().map(|it| DiskIo::for_drive(it, machine.tuning.as_ref()));
+        let no_json_netdev = self.features.no_json_netdev;
+        command::Backends { no_json_netdev, host_devices, disks: disks.collect() }
+    }
+
     fn start_failed(&self, machine: &Machine, run: &RunDir) -> Error {
         let output = qemu_output(run, self.largest_file, 16 << 10);
         let ended = lock(&self.exit_reasons).remove(&machine.uid);
@@ -181,6 +169,22 @@ impl Shared {
         tpm::start_error(&output, &self.config.data_dir)
             .unwrap_or_else(|| failure::start_error(&machine.name, ended.as_deref(), &output))
     }
+}
+
+/// Checks the disks and resets the markers of the run directory.
+fn prepare_run(machine: &Machine, run: &RunDir) -> Result<()> {
+    for drive in &machine.drives {
+        // QEMU ignores the header's backing file: it is given the image explicitly, or none.
+        if let Some(path) = drive.source.path() {
+            qcow2::check_names((path, drive.format), true)?;
+        }
+    }
+    // Remove the markers of the previous process.
+    run.unmark()?;
+    if needs_extra_ports(&machine.devices) {
+        run.mark(Marker::DisksChanged)?;
+    }
+    Ok(())
 }
 
 /// The version from `--version`, such as `10.0.2`.

@@ -18,9 +18,9 @@ fn host_with_devices() -> TestHost {
     config.modules.extend(["virtio_blk", "xhci_pci", "usb_storage"].map(String::from));
     config.kernel_args.extend(["intel_iommu=on".into(), "iommu=pt".into()]);
     let hardware = "-device intel-iommu,caching-mode=on,intremap=on
-        -device pcie-root-port,id=port,chassis=1
+        -device pcie-root-port,id=slot1,chassis=1
         -blockdev null-co,node-name=spare,size=8388608,read-zeroes=on
-        -device virtio-blk-pci,bus=port,drive=spare,serial=spare,iommu_platform=on
+        -device virtio-blk-pci,bus=slot1,drive=spare,serial=spare,iommu_platform=on
         -device qemu-xhci
         -blockdev null-co,node-name=stick,size=1048576,read-zeroes=on
         -device usb-storage,drive=stick";
