@@ -8,6 +8,7 @@
 //! The autoscaler only stores the desired size. The planner creates and removes members, and needs
 //! no metrics.
 
+pub(crate) mod alerts;
 mod balancer;
 mod check;
 pub mod decide;

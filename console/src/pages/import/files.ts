@@ -52,7 +52,7 @@ export async function readDefinition(files: File[]): Promise<Definition> {
 /** The name of the chosen file that matches a disk's file name; empty if there is none. */
 export function matchingName(files: File[], wanted: string | null | undefined): string {
   if (!wanted) return ''
-  return EXTENSIONS.map((extension) => wanted + extension).find((name) => files.some((file) => file.name === name)) ?? ''
+  return [...EXTENSIONS.map((extension) => wanted + extension), wanted.replaceAll('%20', ' ')].find((name) => files.some((file) => file.name === name)) ?? ''
 }
 
 /** The file to upload for a disk. A VMDK descriptor is packed together with its extents. */

@@ -53,6 +53,7 @@ pub const ALL: &[BuiltIn] = &[
     crate::network::balancer::alerts::CERTIFICATE_EXPIRY,
     crate::network::balancer::alerts::ERROR_RATE,
     crate::network::balancer::alerts::FLOOD,
+    crate::autoscaling::alerts::STUCK,
     BuiltIn {
         name: "anomaly",
         description: "A metric is outside its expected range.",

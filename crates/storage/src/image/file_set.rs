@@ -67,7 +67,9 @@ impl FileSet {
     /// The file that a descriptor references by `name`.
     pub fn resolve(&self, name: &str) -> Result<&Path> {
         let name = descriptor::sibling_name(name)?;
-        let found = self.files.get(&format!("{}{name}", self.directory));
+        let find = |name: &str| self.files.get(&format!("{}{name}", self.directory));
+        // OVF names a file by a URL, in which a space is escaped.
+        let found = find(name).or_else(|| find(&name.replace("%20", " ")));
         found.map(PathBuf::as_path).ok_or_else(|| {
             let message = format!("the file \"{name}\", which its descriptor names, is missing");
             Error::invalid("spec.source", message).hint(

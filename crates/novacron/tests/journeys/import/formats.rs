@@ -61,7 +61,7 @@ const LIBVIRT: &str = "<domain type='kvm'><name>old</name><memory unit='MiB'>128
 fn write_disks(dir: &Path, subformat: &str) {
     for name in ["os", "data"] {
         let [raw, vmdk] = ["raw", "vmdk"].map(|it| format!("{}/{name}.{it}", dir.display()));
-        fs::write(&raw, disk_that_prints(&format!("booted from {name}"))).unwrap();
+        fs::write(&raw, disk_that_prints(&format!("{name} has booted"))).unwrap();
         let option = format!("subformat={subformat}");
         run_on_host(
             "qemu-img",
@@ -72,23 +72,24 @@ fn write_disks(dir: &Path, subformat: &str) {
 
 fn import_and_boot(daemon: &Daemon, file: &Path, name: &str, bus: &str, model: &str) {
     daemon.run(&["import", file.to_str().unwrap(), name, "--start"]);
-    daemon.wait_for_serial(name, "booted from", 1);
-    assert!(daemon.run(&["logs", name]).contains("booted from os"), "{name}");
+    daemon.wait_for_serial(name, "has booted", 1);
+    assert!(daemon.run(&["logs", name]).contains("os has booted"), "{name}");
     let spec = &daemon.vm(name)["spec"];
     let (disks, nic) = (&spec["disks"], &spec["nics"][0]);
     let found = json!([spec["cpus"], disks[0]["bus"], disks[1]["bus"], nic["model"], nic["mac"]]);
     assert_eq!(found, json!([2, bus, bus, model, MAC]), "{spec:#}");
-    daemon.run(&["stop", name, "--force"]);
+    daemon.run(&["stop", name, "--force", "--timeout", "0s"]);
 }
 
 #[test]
 fn an_ova_boots() {
     let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
     write_disks(dir.path(), "streamOptimized");
-    fs::write(dir.path().join("app.ovf"), OVF).unwrap();
+    fs::write(dir.path().join("app.ovf"), OVF.replace("os.vmdk", "the%20os.vmdk")).unwrap();
+    fs::rename(dir.path().join("os.vmdk"), dir.path().join("the os.vmdk")).unwrap();
     let ova = dir.path().join("app.ova");
     let [from, to] = [dir.path(), ova.as_path()].map(|path| path.to_str().unwrap());
-    run_on_host("tar", &["-C", from, "-cf", to, "app.ovf", "data.vmdk", "os.vmdk"]);
+    run_on_host("tar", &["-C", from, "-cf", to, "app.ovf", "data.vmdk", "the os.vmdk"]);
     import_and_boot(&daemon, &ova, "app", "sata", "e1000e");
 }
 

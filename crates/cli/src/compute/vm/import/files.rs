@@ -133,7 +133,9 @@ fn find(disk: &ImportDisk, directory: &Path) -> Result<PathBuf> {
     let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
     let hint = format!("copy it there, or name it with --disk {}=PATH", disk.name);
     let name = disk.file.as_deref().filter(|name| !name.contains('/'));
-    let candidates = name.into_iter().flat_map(|name| EXTENSIONS.map(|it| format!("{name}{it}")));
+    // OVF names a file by a URL, in which a space is escaped.
+    let names = name.into_iter().flat_map(|name| [name.to_owned(), name.replace("%20", " ")]);
+    let candidates = names.flat_map(|name| EXTENSIONS.map(|it| format!("{name}{it}")));
     let Some(path) = candidates.map(|name| directory.join(name)).find(|path| path.is_file()) else {
         let source = one_line(disk.source.as_deref().unwrap_or_default());
         let message =

@@ -1,0 +1,32 @@
+//! The built-in alert rule for scaling groups.
+
+use novacron_model::autoscaling::group::ScalingGroupState;
+use novacron_model::monitoring::alert::Severity;
+use novacron_model::{Object, ScalingGroup, Seconds, Time};
+use novacron_store::{Snapshot, object};
+
+use crate::monitoring::Finding;
+use crate::monitoring::built_in::{BuiltIn, Check};
+
+pub(crate) const STUCK: BuiltIn = BuiltIn {
+    name: "scaling-group-stuck",
+    description: "A scaling group cannot add a member, or its rollout has halted.",
+    severity: Severity::Warning,
+    pending: Seconds(300),
+    check: Check::State(stuck),
+};
+
+fn stuck(state: &Snapshot, _: Time) -> Vec<Finding> {
+    object::list::<ScalingGroup>(state, None).iter().filter_map(finding).collect()
+}
+
+fn finding(group: &Object<ScalingGroup>) -> Option<Finding> {
+    let condition = match group.status.state {
+        ScalingGroupState::Blocked => "is blocked",
+        ScalingGroupState::Halted => "has halted",
+        _ => return None,
+    };
+    let (name, reason) = (group.name(), group.status.reason.as_deref().unwrap_or_default());
+    let finding = Finding::new(format!("scaling group \"{name}\" {condition}: {reason}"));
+    Some(finding.label("scaling_group", name).in_project(group.meta.project.as_ref()?.as_str()))
+}
