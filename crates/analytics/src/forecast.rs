@@ -67,9 +67,13 @@ pub async fn forecast(
     let options = Options { step, horizon: steps, seasons, level: request.level.unwrap_or(0.9) };
     let result = compute(move || model::forecast(&samples, &options)).await?;
     let result = result.map_err(|error| rejected(&error))?;
-    if horizon * 5 > last.time - first.time {
-        warnings.push(SHORT_HISTORY.to_owned());
-    }
+    let is_short = horizon * 5 > last.time - first.time;
+    let warning = if result.backtest.is_none() {
+        Some(NO_BACKTEST)
+    } else {
+        is_short.then_some(SHORT_HISTORY)
+    };
+    warnings.extend(warning.map(str::to_owned));
     Ok(Forecast {
         unit,
         step: Seconds(step as u64 / 1000),
@@ -85,6 +89,8 @@ pub async fn forecast(
     })
 }
 
+const NO_BACKTEST: &str =
+    "the history has too few steps: this is only its last value, and the interval is unreliable";
 const SHORT_HISTORY: &str =
     "the history is shorter than five horizons, so the later points are not backtested";
 

@@ -80,7 +80,7 @@ function detailsOf({ model, seasons, backtest, points, unit, level, trained_from
   const history = span(Date.parse(trained_to) - Date.parse(trained_from))
   const details: [string, string][] = [
     ['Model', `${model}, from ${history} of history; seasons: ${seasons.map((length) => span(length * 1000)).join(', ') || 'none'}`],
-    ['Held-out error', backtest ? `${format(backtest.error, unit)}; ${backtest.baseline}: ${format(backtest.baseline_error, unit)}` : 'too little history'],
+    ['Held-out error', backtest ? `ensemble ${format(backtest.error, unit)}; ${backtest.baseline} ${format(backtest.baseline_error, unit)}` : 'too little history'],
   ]
   const known = points.flatMap(({ actual, ...point }) => (typeof actual === 'number' ? [{ ...point, actual }] : []))
   if (known.length > 0) {

@@ -35,7 +35,7 @@ function detailsOf({ status: { training, attempt } }: Model): [string, string][]
     ['Measure', measure],
     ['Held-out error', score ? format(score.error, 'ratio') : 'too little data'],
     ['Baseline', score ? `${format(score.baseline_error, 'ratio')} (${score.baseline})` : '–'],
-    ['Used for', `${using} of ${inputs}; the baseline serves the others`],
+    ['Used for', `${using} of ${inputs}${using < inputs ? '; the baseline serves the others' : ''}`],
     ...failure,
   ]
 }

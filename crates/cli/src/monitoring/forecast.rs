@@ -156,7 +156,7 @@ fn format_forecast(forecast: &Forecast) -> String {
         vec![format!("model: {}; history: {history}; seasons: {seasons}", forecast.model)];
     lines.extend(forecast.backtest.as_ref().map(|it| {
         let [error, other] = [it.error, it.baseline_error].map(|error| unit.format(error));
-        format!("held-out error: {error}; {}: {other}", it.baseline)
+        format!("held-out error: ensemble {error}; {} {other}", it.baseline)
     }));
     let row = |time: &str, cells: [&str; 4]| {
         let [value, lower, upper, actual] = cells;

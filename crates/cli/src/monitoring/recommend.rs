@@ -112,6 +112,7 @@ fn format_list(list: &RecommendationList) -> String {
     }
     let sign = if list.saved_memory < 0 { "-" } else { "" };
     let (cpus, memory) = (list.saved_cpus, Bytes(list.saved_memory.unsigned_abs()));
+    let plural = if cpus.abs() == 1 { "" } else { "s" };
     let table = table::list(COLUMNS, &list.items, now());
-    format!("{table}\n\nexpected saving: {cpus} vCPUs and {sign}{memory} of memory")
+    format!("{table}\n\nexpected saving: {cpus} vCPU{plural} and {sign}{memory} of memory")
 }
