@@ -45,3 +45,17 @@ test('the rebalancer gets a budget', async () => {
   await main().getByText(/3 of 3 moves per 1 h left/).waitFor()
   assert.equal((await server.api(page, 'GET', '/v1/cluster/rebalancer')).settings.moves, 3)
 })
+
+test('an anomaly is drawn with its range and causes', async () => {
+  // The detector needs minutes of history, so the list is scripted.
+  const anomaly = {
+    id: 'a', subject: { kind: 'vm', project: 'default', name: 'web', uid: '' }, metric: 'cpu', unit: 'ratio', query: 'vector(0.1 + time() % 300 / 600)',
+    started: new Date(Date.now() - 60_000).toISOString(), value: 0.5, lower: 0.1, upper: 0.3, alerts: true, summary: 'CPU use of web rose',
+    causes: [{ text: 'web began receiving 9 MiB/s from the network', score: 0.9 }],
+  }
+  await page.route('**/v1/anomalies', (route) => route.fulfill({ json: { items: [anomaly] } }))
+  await page.goto(`${server.base}/p/default/anomalies`)
+  await main().getByRole('img', { name: /^CPU use of web, and the range expected/ }).locator('canvas').waitFor()
+  await main().getByRole('listitem').filter({ hasText: 'web began receiving 9 MiB/s' }).waitFor()
+  await saveScreenshot(page, 'anomalies')
+})
