@@ -1,12 +1,12 @@
 //! A noisy neighbour raises an alert that names it, and the evidence survives a restart.
 
-use std::path::Path;
+use std::process::Command;
 
 use serde_json::Value;
 
 use crate::monitoring::receiver::{Receiver, cluster};
 use crate::support::cluster::read;
-use crate::support::daemon::{Daemon, TIMEOUT, eventually, list_dir, pid_of, run_on_host};
+use crate::support::daemon::{Daemon, TIMEOUT, eventually, pid_of};
 
 const SETTINGS: &str = "[metrics]\ninterval = 1\n[alerts]\ninterval = 1\n";
 /// Uses a part of a CPU.
@@ -17,10 +17,11 @@ const FULL_LOAD: &str = "while :; do :; done";
 /// Puts a guest on the first CPU, with a priority above the machine's other work.
 fn confine(node: &Daemon, vm: &str, nice: &str) {
     let pid = pid_of(&node.vm(vm)).to_string();
-    run_on_host("taskset", &["--all-tasks", "--cpu-list", "--pid", "0", &pid]);
-    let threads = list_dir(&Path::new("/proc").join(&pid).join("task"));
-    let threads = threads.iter().map(String::as_str);
-    run_on_host("renice", &["-n", nice, "-p"].into_iter().chain(threads).collect::<Vec<_>>());
+    let script = "taskset -a -c -p 0 $0 && renice -n $1 -p $(ls /proc/$0/task)";
+    // The commands fail if one of QEMU's threads exits meanwhile.
+    eventually("the guest's priority", || {
+        Command::new("sh").args(["-c", script, &pid, nice]).output().unwrap().status.success()
+    });
 }
 
 fn run_in_background(node: &Daemon, vm: &str, script: &str) {
@@ -48,13 +49,12 @@ fn a_noisy_neighbour_is_named_in_a_webhook_and_stays_in_the_charts() {
     client.import_micro();
     let timing = ["--group-wait", "0s", "--group-interval", "1s"];
     client.run(&[&["alert-route", "create", "ops", "--webhook", &hook.url], &timing[..]].concat());
-    for vm in ["db", "hog"] {
+    for (vm, nice) in [("db", "-10"), ("hog", "-20")] {
         client.run(&["launch", "micro", vm, "--cpus", "1", "--memory", "256MiB", "--zone", "far"]);
+        confine(&client, vm, nice);
     }
     client.sh("hog", "true");
     run_in_background(&client, "db", STEADY_LOAD);
-    confine(&client, "db", "-10");
-    confine(&client, "hog", "-20");
 
     // The detector learns what is normal from about 130 samples.
     let samples = || value(&client, "count_over_time(novacron_vm_cpus{vm=\"db\"}[1h])");
