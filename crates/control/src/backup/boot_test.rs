@@ -12,7 +12,7 @@ use novacron_model::backup::boot_test::{
 };
 use novacron_model::backup::dr_plan::RestorePurpose;
 use novacron_model::backup::restore::BackupRestoreRequest;
-use novacron_model::compute::vm::{Ha, RestartPolicy, Run, VmSpec, VmState};
+use novacron_model::compute::vm::{ExitCause, Ha, RestartPolicy, Run, VmSpec, VmState};
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::volume::Location;
 use novacron_model::task::Action;
@@ -229,13 +229,17 @@ fn judge(
     if let Err(error) = controller.check_node(vm) {
         return inconclusive(error.message);
     }
+    let exit = vm.status.runtime.as_ref().and_then(|runtime| runtime.exit.as_ref());
     match (controller.outcome(guest.task), vm.status.state) {
         (Some(Err(error)), state) if state != VmState::Running => match error.code {
             Code::Unavailable | Code::StorageFull => inconclusive(error.message),
             _ => failed(error.message),
         },
-        (Some(_), VmState::Failed) => failed(reason.to_owned()),
-        (Some(_), VmState::Stopped) => failed("the guest stopped before it was up".to_owned()),
+        (Some(_), VmState::Stopped) if exit.is_some_and(|it| it.cause == ExitCause::Guest) => {
+            failed("the guest shut down before it was up".to_owned())
+        }
+        (Some(_), VmState::Stopped) => inconclusive("the VM was stopped".to_owned()),
+        (Some(_), VmState::Failed) => inconclusive(reason.to_owned()),
         (_, VmState::Pending) if is_past(timeout) => {
             inconclusive(format!("no node can run the VM: {reason}"))
         }
