@@ -4,7 +4,7 @@ import {
   Bell, ChartLine,
   Globe, Shield,
   Split,
-  TrendingUp,
+  Scaling, TrendingUp,
 } from 'lucide-react'
 
 export interface NavPage {
@@ -45,7 +45,7 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
       'Compute',
       single(Monitor, { to: `${base}/vms`, label: 'VMs', key: 'v', keywords: 'virtual machines instances snapshots live migration migrate' }),
       single(Disc3, { to: `${base}/images`, label: 'Images', key: 'i', keywords: 'iso catalog' }),
-      tabs('Auto-scaling', TrendingUp, [
+      tabs('Auto-scaling', Scaling, [
         { to: `${base}/scaling-groups`, label: 'Scaling groups', keywords: 'autoscaling warm pool rollout' },
         { to: `${base}/templates`, label: 'Templates', keywords: 'versions' },
       ]),
