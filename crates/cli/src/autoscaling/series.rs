@@ -26,37 +26,52 @@ pub fn parse(text: &str, column: Option<&str>, step: Option<Seconds>) -> Result<
     let lines = text.lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
     let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let mut rows: Vec<_> = lines.map(|(number, line)| (number, fields(line))).collect();
+    // Spreadsheets end with rows of separators only.
+    while rows.last().is_some_and(|(_, row)| row.iter().all(|field| field.is_empty())) {
+        rows.pop();
+    }
     let (_, first) = rows.first().ok_or("the series is empty")?;
     let is_data = |field: &&str| value(field).is_ok() || time(field).is_some();
     let header = if first.iter().all(is_data) { Vec::new() } else { rows.remove(0).1 };
     let (_, first) = rows.first().ok_or("the series has a header but no values")?;
-    let has_times = first.len() > 1
-        && header.first().is_none_or(|name| {
-            let name = name.to_ascii_lowercase();
-            TIME_HEADERS.iter().any(|it| name.contains(it)) || value(first[0]).is_err()
-        });
+    let times = time_column(&header, first);
     let position = match column {
-        None => usize::from(has_times),
+        None => usize::from(times == Some(0)),
         Some(name) => (header.iter().position(|it| *it == name))
             .or_else(|| name.parse::<usize>().ok()?.checked_sub(1))
             .ok_or_else(|| format!("there is no column \"{}\"", excerpt(name)))?,
     };
     let (mut values, mut samples) = (Vec::new(), Vec::new());
     for (number, row) in &rows {
-        let field =
-            row.get(position).ok_or_else(|| format!("line {number} has too few columns"))?;
-        let load = value(field).map_err(|problem| format!("line {number}: {problem}"))?;
-        if has_times {
-            let unreadable = || format!("line {number}: \"{}\" is not a time", excerpt(row[0]));
-            samples.push((time(row[0]).ok_or_else(unreadable)?, load));
+        let field = |position: usize| {
+            row.get(position).copied().ok_or_else(|| format!("line {number} has too few columns"))
+        };
+        let load =
+            value(field(position)?).map_err(|problem| format!("line {number}: {problem}"))?;
+        if let Some(times) = times {
+            let text = field(times)?;
+            let unreadable = || format!("line {number}: \"{}\" is not a time", excerpt(text));
+            samples.push((time(text).ok_or_else(unreadable)?, load));
         } else {
             values.push(load);
         }
     }
-    if has_times {
+    if times.is_some() {
         return resample(samples, step);
     }
     Ok(Series { start: None, step: step.unwrap_or(Seconds(60)), values })
+}
+
+/// The first column if it can hold times, or another one that is named exactly like a time column.
+fn time_column(header: &[&str], row: &[&str]) -> Option<usize> {
+    let is_first = row.len() > 1
+        && header.first().is_none_or(|name| {
+            let name = name.to_ascii_lowercase();
+            TIME_HEADERS.iter().any(|it| name.contains(it)) || value(row[0]).is_err()
+        });
+    let names = ["time", "timestamp", "date", "datetime"];
+    let is_named = |name: &&str| names.iter().any(|it| name.eq_ignore_ascii_case(it));
+    if is_first { Some(0) } else { header.iter().position(is_named).filter(|it| *it > 0) }
 }
 
 fn from_json(text: &str) -> Result<Vec<(Time, Option<f64>)>, String> {
@@ -86,7 +101,10 @@ fn value(field: &str) -> Result<Option<f64>, String> {
 
 /// Unix seconds or milliseconds, or a date and time.
 fn time(field: &str) -> Option<Time> {
-    let whole = field.split_once('.').map_or(field, |(whole, _)| whole);
+    // A date such as 31.01.2026 is not a number of seconds.
+    let decimal =
+        field.split_once('.').filter(|(_, rest)| rest.bytes().all(|it| it.is_ascii_digit()));
+    let whole = decimal.map_or(field, |(whole, _)| whole);
     match whole.parse::<i64>() {
         Ok(seconds @ 0..100_000_000_000) => Some(Time(seconds * 1000)),
         Ok(millis @ 0..100_000_000_000_000) => Some(Time(millis)),
@@ -141,6 +159,8 @@ mod tests {
         assert_eq!(series.step, Seconds(60));
         let coarse = parse("0 1\n300 3\n600 8\n", None, Some(Seconds(600))).unwrap();
         assert_eq!(coarse.values, [Some(2.0), Some(8.0)]);
+        let swapped = parse("value,timestamp\n1,0\n2,300\n,\n", None, None).unwrap();
+        assert_eq!((swapped.step, swapped.values), (Seconds(300), vec![Some(1.0), Some(2.0)]));
     }
 
     #[test]
@@ -157,6 +177,7 @@ mod tests {
         assert_eq!(problem(""), "the series is empty");
         assert_eq!(problem("load\n"), "the series has a header but no values");
         assert_eq!(problem("1\n2\nmany\n"), "line 3: \"many\" is not a number");
+        assert!(problem("time,load\n01.01.2026 00:10,1\n").contains("is not a time"));
         assert!(problem("0,1\n1,1\n2,1\n99999999,1\n").contains("--resolution"));
     }
 }
