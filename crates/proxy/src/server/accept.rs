@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use super::backend::Backend;
-use super::connection::{Connection, Connections, Phase, Registration};
+use super::connection::{Connection, Connections, EVICTION_INTERVAL, Phase, Registration};
 use super::limits::Violation;
 use super::stream::{Client, ClientStream, Rewind, Transport};
 use super::{Server, http, proxy_protocol, tunnel, udp};
@@ -103,10 +103,10 @@ async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io:
         let is_proxy =
             listener.config.borrow().trusted_proxies.iter().any(|it| it.contains(peer.ip()));
         let permit = (!is_proxy).then(|| server.limiter.admit(peer.ip(), true, now)).transpose();
-        let permit = permit.and_then(|permit| {
-            let fits = server.connections.make_space(connection_limit(&server, descriptors), now);
-            if fits { Ok(permit) } else { Err(Violation::Connections) }
-        });
+        let permit = match permit {
+            Ok(_) if !find_space(&server, descriptors).await => Err(Violation::Connections),
+            permit => permit,
+        };
         match permit {
             Ok(permit) => {
                 let origin = (peer, permit, stream.as_raw_fd());
@@ -119,6 +119,17 @@ async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io:
             }
         }
     }
+}
+
+/// Whether another connection fits. During a burst it waits for the next eviction, so that the
+/// burst queues in the kernel instead of causing other clients to be reset.
+async fn find_space(server: &Server, descriptors: usize) -> bool {
+    let limit = connection_limit(server, descriptors);
+    if server.connections.make_space(limit, server.now()) {
+        return true;
+    }
+    tokio::time::sleep(Duration::from_millis(EVICTION_INTERVAL)).await;
+    server.connections.make_space(limit, server.now())
 }
 
 /// The task of a connection. Its large futures are boxed, so that an idle connection stays small.

@@ -19,7 +19,7 @@ const PARK_AFTER: u32 = 2;
 const CANCEL_BURST: u16 = 200;
 const CANCELS_PER_TICK: u16 = 25;
 /// The shortest time between two evictions, in milliseconds. Each scans all connections.
-const EVICTION_INTERVAL: u64 = 20;
+pub(super) const EVICTION_INTERVAL: u64 = 20;
 
 /// What a connection is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
