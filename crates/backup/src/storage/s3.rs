@@ -98,8 +98,9 @@ impl S3 {
 
     fn classify(&self, error: &object_store::Error) -> Error {
         use object_store::Error as S3Error;
-        let detail = error.to_string();
-        let mentions = |codes: &[&str]| codes.iter().any(|code| detail.contains(code));
+        let full = error.to_string();
+        let detail = stable_description(&full);
+        let mentions = |codes: &[&str]| codes.iter().any(|code| full.contains(code));
         let first: &(dyn std::error::Error + 'static) = error;
         let mut causes = std::iter::successors(Some(first), |cause| (*cause).source());
         match error {
@@ -122,6 +123,19 @@ impl S3 {
             _ => Error::Storage(detail),
         }
     }
+}
+
+/// The cause of a failed request, without its duration and request id. Callers compare errors to
+/// decide whether a retry has anything new to report.
+fn stable_description(error: &str) -> String {
+    let cause = error.split_once(" - ").map_or(error, |(_, cause)| cause);
+    let element = |name: &str| {
+        let (_, rest) = cause.split_once(format!("<{name}>").as_str())?;
+        rest.split('<').next()
+    };
+    let status = cause.split('<').next().unwrap_or(cause).trim_end_matches([':', ' ', '\n']);
+    let parts = [Some(status), element("Code"), element("Message")];
+    parts.into_iter().flatten().collect::<Vec<&str>>().join(": ")
 }
 
 #[async_trait]
@@ -168,5 +182,19 @@ impl Storage for S3 {
 
     async fn delete(&self, path: &str) -> Result<()> {
         optional(self.store.delete(&self.path(path)).await.map_err(|e| self.classify(&e))).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::stable_description;
+
+    #[test]
+    fn an_error_has_no_duration_or_request_id() {
+        let error = "Error performing GET http://host/b/config in 27.8ms - 403 Forbidden: \
+                     <?xml version=\"1.0\"?>\n<Error><Code>Denied</Code><Message>No.</Message>\
+                     <RequestId>18F4</RequestId></Error>";
+        assert_eq!(stable_description(error), "403 Forbidden: Denied: No.");
+        assert_eq!(stable_description("no route"), "no route");
     }
 }
