@@ -125,7 +125,7 @@ export interface paths {
          * Lists the anomalies of the last 30 days.
          * @description The result holds only the subjects and causes that the caller may read.
          */
-        get: operations["list_anomalies"];
+        get: operations["get_anomalies"];
         put?: never;
         post?: never;
         delete?: never;
@@ -397,7 +397,7 @@ export interface paths {
          * Forecasts a stored or supplied series.
          * @description Nothing is stored. A stored series must be one that the caller may read.
          */
-        post: operations["create_forecast"];
+        post: operations["get_forecast"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2413,7 +2413,7 @@ export interface paths {
          * Classifies and sizes the VMs of a project.
          * @description To apply a recommendation, patch the VM's `cpus` and `memory`.
          */
-        get: operations["list_recommendations"];
+        get: operations["get_recommendations"];
         put?: never;
         post?: never;
         delete?: never;
@@ -5958,6 +5958,11 @@ export interface components {
             factor: number;
             /** Format: int64 */
             overhead_ms: number;
+            /**
+             * Format: int64
+             * @description The longest prediction that was learned from. The factor does not apply beyond it.
+             */
+            up_to_ms: number;
         };
         /** @description An error with its category, the offending field and a hint. */
         Error: {
@@ -10840,7 +10845,7 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
-    list_anomalies: {
+    get_anomalies: {
         parameters: {
             query?: {
                 /** @description Only the anomalies of this project. */
@@ -11495,7 +11500,7 @@ export interface operations {
             503: components["responses"]["Unavailable"];
         };
     };
-    create_forecast: {
+    get_forecast: {
         parameters: {
             query?: never;
             header?: never;
@@ -18527,7 +18532,7 @@ export interface operations {
             503: components["responses"]["Unavailable"];
         };
     };
-    list_recommendations: {
+    get_recommendations: {
         parameters: {
             query?: {
                 /** @description The history to size for; `7d` by default. */
