@@ -254,14 +254,17 @@ pub async fn run(command: Command, globals: Globals, root: clap::Command) -> Exi
 async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Result<()> {
     match command {
         Command::Completion { shell, is_static } => {
-            return completion::print_script(&shell, is_static, root);
+            completion::print_script(&shell, is_static, root)
         }
-        Command::Version => return version::run(globals).await,
-        Command::Context(command) => return context::run(globals, command).await,
-        Command::Login(args) => return identity::login::login(globals, args).await,
-        Command::Logout => return identity::login::logout(globals).await,
-        _ => {}
+        Command::Version => version::run(globals).await,
+        Command::Context(command) => context::run(globals, command).await,
+        Command::Login(args) => identity::login::login(globals, args).await,
+        Command::Logout => identity::login::logout(globals).await,
+        command => Box::pin(perform_in_session(command, globals)).await,
     }
+}
+
+async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
     let session = Session::open(globals)?;
     match command {
         Command::Bare(command) => compute::vm::run(&session, command).await,
@@ -313,7 +316,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Provider(command) => identity::provider::run(&session, command).await,
         Command::State(command) => cluster::state::run(&session, command).await,
         Command::Web => web::run(&session).await,
-        // Handled above, without a session.
+        // `perform` runs these without a session.
         Command::Completion { .. }
         | Command::Version
         | Command::Context(_)

@@ -183,9 +183,7 @@ impl Actor {
         node.vm_logs.write(vm.meta.uid, &format!("{effect}"));
         let result = effect::perform_traced(context, &effect).await;
         let error = result.as_ref().err();
-        if let Ok(Some(handle)) = &result {
-            self.started_handle = Some(handle.clone());
-        }
+        self.started_handle = result.clone().ok().flatten().or(self.started_handle.take());
         (view.runtime, view.now) = (&runtime, node.now());
         let (runtime, local_state) = outcome::after(&view, &effect, error);
         (self.runtime, self.local_state) = (runtime, local_state);
