@@ -69,7 +69,7 @@ impl FileSet {
         let name = descriptor::sibling_name(name)?;
         let find = |name: &str| self.files.get(&format!("{}{name}", self.directory));
         // OVF names a file by a URL, in which a space is escaped.
-        let found = find(name).or_else(|| find(&name.replace("%20", " ")));
+        let found = find(&name).or_else(|| find(&name.replace("%20", " ")));
         found.map(PathBuf::as_path).ok_or_else(|| {
             let message = format!("the file \"{name}\", which its descriptor names, is missing");
             Error::invalid("spec.source", message).hint(
