@@ -35,19 +35,19 @@ async fn block_devices_are_opened_at_start_and_hot_plugged() {
     let (driver, mut machine) = (qemu.driver().await, qemu.machine());
     let sizes = [Bytes::mib(2), Bytes::mib(3)];
     let devices = sizes.map(|size| LoopDevice::create(&qemu.data.join(size.0.to_string()), size));
-    let drive = |serial: &str, device: &LoopDevice| Drive {
+    let on_device = |serial: &str, device: &LoopDevice| Drive {
         serial: serial.to_owned(),
         boot_index: 2,
         source: DiskSource::Block(device.0.clone()),
         format: DiskFormat::Raw,
         ..machine.drives[0].clone()
     };
-    let drives = [drive("early", &devices[0]), drive("late", &devices[1])];
-    machine.drives.push(drives[0].clone());
+    let disks = [on_device("early", &devices[0]), on_device("late", &devices[1])];
+    machine.drives.push(disks[0].clone());
     let handle = contract::start(&*driver, &machine).await;
-    driver.hotplug().unwrap().attach(&handle, &drives[1]).await.unwrap();
-    for (drive, size) in drives.iter().zip(sizes) {
-        let found = driver.online_resize().unwrap().grow(&handle, &drive.source, Bytes(0)).await;
+    driver.hotplug().unwrap().attach(&handle, &disks[1]).await.unwrap();
+    for (disk, size) in disks.iter().zip(sizes) {
+        let found = driver.online_resize().unwrap().grow(&handle, &disk.source, Bytes(0)).await;
         assert_eq!(found, Ok(Some(size)));
     }
     contract::cleanup(&*driver, &handle).await;
