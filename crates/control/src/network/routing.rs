@@ -39,6 +39,7 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
         events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
     }
     let rows = vec![row(GATEWAY_INDEX, node.as_ref().map_or("", Name::as_str))];
+    require_unchanged_record(&mut txn, state, &novacron_model::key::section(network_key, GATEWAY));
     object::put_section(&mut txn, state, network_key, GATEWAY, &NetworkGateway { node }, rows)?;
     Ok(Plan::commit(txn))
 }
