@@ -38,7 +38,7 @@ function bridgedAddresses(vm: Vm): string[] {
 }
 
 /** The addresses of the VM's ports. The server omits an empty list. */
-const assignedAddresses = (vm: Vm): string[] => (vm.status.addresses as string[] | undefined) ?? []
+const assignedAddresses = ({ status }: { status: Partial<Vm['status']> }): string[] => status.addresses ?? []
 
 /** Where the VM is reachable from outside: its addresses on bridges, then its forwarded ports as `host:port`. */
 export function endpoints(vm: Vm, here: string): string[] {

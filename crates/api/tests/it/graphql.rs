@@ -141,9 +141,7 @@ async fn graphql_reaches_every_kind_and_verb() {
             "explain" => queries.contains(&camel),
             // Exports are streamed over REST.
             "export" if noun.ends_with("_history") => continue,
-            "export" => fields(&(noun[..1].to_uppercase() + &noun[1..]))
-                .await
-                .contains(&"exportUrl".to_owned()),
+            "export" => fields(&joined).await.contains(&"exportUrl".to_owned()),
             _ if ["vm", "task", "member"].contains(&noun) => mutations.contains(&camel),
             _ => continue,
         };
