@@ -123,3 +123,15 @@ fn requests_are_validated_and_count_against_quotas() {
     assert!(error_text(world.delete::<DeviceClass>("gpu", false)).contains("is used by"));
     world.delete::<DeviceClass>("audio", false).unwrap();
 }
+
+#[test]
+fn a_running_vm_under_a_quota_cannot_swap_device_classes() {
+    let mut world = world();
+    world.create::<Quota>("project.default", json!({"hard": {"devices": 1}})).unwrap();
+    let mut running = spec(&["gpu"]);
+    running["run"] = json!("running");
+    world.create::<Vm>("web", running).unwrap();
+    world.run();
+    let swap = json!({"devices": [{"class": "audio"}]});
+    assert!(error_text(world.set::<Vm>("web", &swap)).contains("under a quota"));
+}

@@ -1,6 +1,7 @@
 //! Updates to a VM's spec. Changes are applied to a running guest where possible; the rest stay
 //! pending until its next start.
 
+use novacron_model::compute::host_device::requested;
 use novacron_model::compute::vm::{Run, StopOptions, VmSpec};
 use novacron_model::tenancy::quota::QuotaResource;
 use novacron_model::{Error, Node, Object, Result, Vm, key};
@@ -84,11 +85,13 @@ fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
 /// in use.
 fn check_quota_shrink(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
     let (cpus, memory) = hardware::size_in_use(old).unwrap_or((old.spec.cpus, old.spec.memory));
-    let count = |spec: &VmSpec| spec.devices.iter().map(|it| u64::from(it.count)).sum::<u64>();
+    // Per class: a guest that refuses an unplug keeps the old device reserved beside the new one.
+    let drops_device =
+        old.spec.devices.iter().any(|it| requested(&new.devices, &it.class) < it.count);
     let shrinks = [
         (QuotaResource::Cpus, new.cpus < cpus),
         (QuotaResource::Memory, new.memory < memory),
-        (QuotaResource::Devices, count(new) < count(&old.spec)),
+        (QuotaResource::Devices, drops_device),
     ];
     for (resource, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
         if quota::is_limited(request.state, old, resource) {
