@@ -68,7 +68,7 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
         return Ok(());
     }
     if node.uploads.is_receiving(image.meta.uid) {
-        // The upload is still running; it wakes this actor when it ends.
+        // The upload is still running; it wakes this actor when it finishes.
         return Ok(());
     }
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;

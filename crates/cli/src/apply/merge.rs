@@ -35,7 +35,7 @@ fn overlay_item(stored: &[Value], position: usize, given: &Value) -> Value {
     old.map_or_else(|| given.clone(), |old| overlay(old, given))
 }
 
-/// Whether `stored` already has everything that `given` says.
+/// Whether `stored` already has every value in `given`.
 pub fn contains(stored: &Value, given: &Value) -> bool {
     overlay(stored, given) == *stored
 }

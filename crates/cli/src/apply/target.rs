@@ -27,7 +27,7 @@ pub enum Action {
     Unchanged,
 }
 
-/// What happened to an object, or would happen in a dry run.
+/// The result of applying an object, or its expected result in a dry run.
 pub struct Outcome {
     pub action: Action,
     /// `null` for a new object.

@@ -179,7 +179,7 @@ impl Session {
     /// Waits for at most `pause`, and returns whether input or a signal was passed on.
     async fn wait(&mut self, pause: Duration) -> Result<bool> {
         let input = tokio::select! {
-            // A client that has gone must not look like the end of the input.
+            // A client disconnect must not be mistaken for the end of the input.
             biased;
             () = self.items.closed() => return Err(disconnected()),
             Some(number) = self.signals.recv() => {

@@ -84,7 +84,7 @@ impl Shared {
     }
 }
 
-/// Lifts the limit on locked memory of a process, or of this one. VFIO pins all of a guest's memory.
+/// Lifts the locked-memory limit of a process, or of this one. VFIO pins all of a guest's memory.
 pub(super) fn allow_locked_memory(pid: Option<Pid>) -> std::io::Result<()> {
     let unlimited = Rlimit { current: None, maximum: None };
     rustix::process::prlimit(pid, Resource::Memlock, unlimited)?;

@@ -240,7 +240,7 @@ impl Hasher {
         Ok(Self { marks, thread })
     }
 
-    /// Tells the hasher that the copy is complete up to `mark`. [`Hasher::end`] reports read
+    /// Notifies the hasher that the copy is complete up to `mark`. [`Hasher::end`] reports read
     /// errors.
     fn reach(&self, mark: u64) {
         let _ = self.marks.send(mark);

@@ -1,6 +1,6 @@
 //! The host devices of a VM: validation of its requests, and changes to its reservation.
 //!
-//! A device is reserved before the guest gets it, and released only after the guest has let go of it.
+//! A device is reserved before the guest gets it, and released only after it is unplugged.
 
 use novacron_model::compute::host_device::{
     self, AssignedDevice, DEVICES_MAX, DeviceRequest, USB_DEVICES_MAX,

@@ -59,7 +59,7 @@ pub async fn write(stream: u8, bytes: Vec<u8>) -> Result<()> {
     written.await.map_err(|error| Failure::failed(format!("cannot write the output: {error}")))?
 }
 
-/// Passes this process's signals on. Returns only if the user insists on leaving.
+/// Passes this process's signals on. Returns only when repeated signals end the command.
 pub async fn forward_signals(to_guest: Sender<u8>) -> Result<i32> {
     let mut signals = Signals::watch()?;
     let mut user1 = signal(SignalKind::user_defined1())?;

@@ -13,7 +13,7 @@ use crate::compute::vm::NOUN;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
-/// A program that runs in a guest. Dropping it hangs up on the program.
+/// A program that runs in a guest. Dropping it sends `SIGHUP` to the program.
 pub struct RemoteProgram(Socket);
 
 impl RemoteProgram {

@@ -14,7 +14,7 @@ use crate::failure::{Failure, Result};
 use crate::input::expand_home;
 use crate::table::one_line;
 
-/// Leaves room for the JSON escapes within the size limit of a request.
+/// Leaves space for the JSON escapes within the size limit of a request.
 const DEFINITION_BYTES_MAX: u64 = 800 << 10;
 /// A definition is recognized by this many bytes.
 const HEAD_BYTES: u64 = 64 << 10;
