@@ -123,7 +123,8 @@ fn translation(desired: &NodeNetworks) -> Vec<String> {
     let (whole, single): (Vec<&Translation>, Vec<&Translation>) =
         desired.floating.iter().partition(|it| it.port.is_none());
     let floating: Vec<String> = single.iter().chain(&whole).map(|it| dnat(it, "")).collect();
-    let mark = format!("ct mark set ct mark | {FORWARDED}");
+    // A successful bind does not show that the address is the node's: see `ip_nonlocal_bind`.
+    let mark = format!("fib daddr type local ct mark set ct mark | {FORWARDED}");
     let (mut external, mut local) = (floating.clone(), floating);
     let others = floating_addresses(desired);
     if !others.is_empty() {
