@@ -79,7 +79,7 @@ test('rebalancing migrations are proposed and then applied', async () => {
   await main().getByRole('button', { name: 'Apply' }).click()
   await heading(/^The imbalance is \d+\.\d %; no move would help\.$/)
   await navigate(page, 'Activity')
-  await page.getByRole('link', { name: 'balance' }).click()
+  await page.getByRole('link', { name: 'balance', exact: true }).click()
   await page.getByRole('heading', { name: 'balance all nodes' }).waitFor()
   await heading(/^The imbalance went from \d+\.\d % to \d+\.\d %; expected: \d+\.\d %\.$/)
   await main().getByRole('list', { name: 'Migrations' }).getByRole('listitem').first().waitFor()
