@@ -54,7 +54,7 @@ pub struct ApiConfig {
     pub rates: RateLimits,
     /// Maximum number of VMs in `/metrics`.
     pub metrics_vms: usize,
-    /// Answers metrics queries.
+    /// Serves metrics queries.
     pub metrics: Arc<dyn MetricsQuery>,
     /// The files of the web console; none by default.
     pub console: ConsoleFiles,

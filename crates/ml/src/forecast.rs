@@ -35,7 +35,7 @@ pub struct Options {
     /// The number of steps to forecast.
     pub horizon: usize,
     pub seasons: Seasons,
-    /// The probability that a value lies in its prediction interval.
+    /// The probability that a value is within its prediction interval.
     pub level: f64,
 }
 

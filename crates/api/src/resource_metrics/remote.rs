@@ -12,7 +12,7 @@ use crate::state::Api;
 
 /// A list is shown without the missing values rather than late.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The label that tells the parts of the combined query apart.
+/// The label that distinguishes the parts of the combined query.
 const FIELD: &str = "field";
 
 type Setter = fn(&mut MetricSample, u64);

@@ -19,7 +19,7 @@ pub const CAPACITY_RUNNING_OUT: BuiltIn = BuiltIn {
     },
 };
 
-/// The open anomalies that raise an alert. Tenants are not told of causes in other projects.
+/// The open anomalies that raise an alert. Tenants do not see causes in other projects.
 pub fn anomalies(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let records = state.scan(PREFIX, PREFIX);
     let all = records.filter_map(|it| serde_json::from_str::<Anomaly>(it.value.get()).ok());

@@ -1,5 +1,5 @@
 //! The alert for a lost quorum. Nothing can be stored then, so each replica that notices the loss
-//! builds the notifications from its own copy of the state.
+//! builds the notifications from its own replica.
 
 use std::collections::BTreeMap;
 

@@ -128,7 +128,7 @@ impl Query {
     }
 }
 
-/// Answers queries about the metrics of the cluster.
+/// Serves queries about the metrics of the cluster.
 #[async_trait]
 pub trait MetricsQuery: Send + Sync {
     /// Evaluates a query. A node that does not respond gives a partial result, not an error.

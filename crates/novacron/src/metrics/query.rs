@@ -1,4 +1,4 @@
-//! Answers queries for the whole cluster: reads the series of every member, limits them to the
+//! Serves queries for the whole cluster: reads the series of every member, limits them to the
 //! permitted projects, and evaluates the query here.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -28,7 +28,7 @@ use super::node_name;
 use crate::config::Metrics;
 use crate::server::Node;
 
-/// Tells apart projects that have had the same name.
+/// Distinguishes projects that have had the same name.
 pub const PROJECT_UID_LABEL: &str = "project_uid";
 /// Names the sender. Without it, two nodes would write to one series around a migration, and the
 /// server would reject their samples as out of order.

@@ -1,4 +1,4 @@
-//! Compares the proxy with `haproxy`, one core each, and prints one JSON line per figure.
+//! Compares the proxy with `haproxy`, one core each, and prints one JSON line per result.
 //!
 //! It needs root, `haproxy`, `nginx`, `wrk` and `h2load`. Everything runs in a network namespace of
 //! its own, which has only a loopback interface. The arguments select parts: `http1`, `http2`,
@@ -53,7 +53,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Prints the median of each of the figures that `measure` returns.
+/// Prints the median of each of the results that `measure` returns.
 fn compare(
     names: &[&str],
     rounds: usize,

@@ -10,7 +10,7 @@ use crate::{Result, output};
 
 const SECONDS: u32 = 3;
 
-/// The part's name, the names of its figures, and the function that measures them.
+/// The part's name, the names of its results, and the function that measures them.
 type Part = (&'static str, &'static [&'static str], fn(&Proxy) -> Result<Vec<f64>>);
 
 pub const THROUGHPUT: [Part; 3] = [

@@ -41,7 +41,7 @@ impl Evaluator<'_> {
         })
     }
 
-    /// Several quantiles, told apart by a label.
+    /// Several quantiles, distinguished by a label.
     fn quantiles(&self, arguments: &[&Expr], grid: Grid) -> Result<Vec<Column>> {
         let label = string_literal(arguments[1]).unwrap_or_default();
         check_label_name(label)?;

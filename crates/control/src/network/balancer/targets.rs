@@ -1,4 +1,4 @@
-//! Selects the targets of a load balancer, and tells their VMs when they are drained.
+//! Selects the targets of a load balancer, and notifies their VMs when they are drained.
 //!
 //! A VM's membership is written in the same transaction as the selection, and `serving` is cleared
 //! only after the proxy has confirmed that selection. So a guest whose membership is not `serving`
