@@ -6,7 +6,7 @@ import type { AnyObject, ScalingGroup, ScalingSimulation } from '../../api/types
 import { onSteps } from '../../components/chart/data'
 import { patchSpec, projectOf } from '../backups/requests'
 
-/** Fails if somebody else has changed the spec since `old` was read. A change of the status does not matter. */
+/** Fails if another client has changed the spec since `old` was read. A change of the status does not matter. */
 export async function patchUnlessEdited(kind: 'scaling-group' | 'template', old: AnyObject, spec: object): Promise<void> {
   const current = await fetchObject(kind, projectOf(old), old.meta.name)
   await patchSpec(kind, current.meta.generation === old.meta.generation ? current : old, spec)

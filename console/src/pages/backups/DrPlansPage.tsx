@@ -41,7 +41,7 @@ const COLUMNS: Column<DrPlan>[] = [
 ]
 
 export function PlanDialog({ project, plan, onClose }: { project: string; plan?: DrPlan; onClose: () => void }) {
-  // Saving fails if somebody else changes the plan while the form is open.
+  // Saving fails if another client changes the plan while the form is open.
   const [old] = useState(plan)
   const [repositories, pools] = [useNames('repository'), useNames('pool')]
   const { values, set, bind } = useForm(planForm(old))

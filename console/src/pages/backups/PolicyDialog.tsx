@@ -12,7 +12,7 @@ import { createObject, patchSpec } from './requests'
 const capitalized = (word: string): string => word.charAt(0).toUpperCase() + word.slice(1)
 
 export function PolicyDialog({ project, policy, onClose }: { project: string; policy?: BackupPolicy; onClose: () => void }) {
-  // Saving fails if somebody else changes the policy while the form is open.
+  // Saving fails if another client changes the policy while the form is open.
   const [old] = useState(policy)
   const repositories = useNames('repository')
   const { values, set, bind } = useForm(policyForm(old))

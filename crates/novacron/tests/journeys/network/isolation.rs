@@ -168,7 +168,7 @@ fn parallel_creates_get_different_addresses_until_the_subnet_is_exhausted() {
 fn a_guest_does_not_start_until_its_network_is_in_effect() {
     let mut site = Site::start();
     site.run("network create app --subnet 10.10.0.0/24");
-    // Somebody else's link has the name of the network's uplink.
+    // An unmanaged link has the name of the network's uplink.
     let link = format!("ncu{}", site.json("network show app")["status"]["segment"]["number"]);
     site.lab().shell("a", &format!("ip link add {link} type bridge")).unwrap();
     site.run("create web --cpus 1 --memory 32MiB --node-label host=a --network app");
