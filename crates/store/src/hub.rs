@@ -9,6 +9,7 @@ use crate::Revision;
 use crate::key::Key;
 use crate::snapshot::Record;
 use crate::state::StreamEntry;
+use crate::topics::Topics;
 use crate::watch::{Change, Compacted, Selection, Watch};
 
 /// How many transactions are kept for watches that start in the past or fall behind.
@@ -22,6 +23,10 @@ const HISTORY_BYTES: usize = 4 << 20;
 /// records share their content with the state, so they are limited by count: an object may have one
 /// record for each of a thousand nodes, all writing at once.
 const HISTORY_RECORDS: usize = 1 << 20;
+
+/// All watches are woken whenever this fraction of a history limit has been written, so that those
+/// without changes do not fall behind the history.
+const CATCH_UP_FRACTION: usize = 8;
 
 /// What one transaction touched.
 #[derive(Debug, Clone)]
@@ -47,6 +52,7 @@ pub struct ObjectChange {
 pub struct Hub {
     history: Mutex<History>,
     head: watch::Sender<Head>,
+    pub(crate) topics: Topics,
 }
 
 /// The latest published revision, which watches wait on.
@@ -63,19 +69,48 @@ struct History {
     txns: VecDeque<Arc<AppliedTxn>>,
     bytes: usize,
     records: usize,
+    since_catch_up: Written,
+}
+
+#[derive(Debug, Default)]
+struct Written {
+    txns: usize,
+    bytes: usize,
+    records: usize,
 }
 
 impl History {
-    fn push(&mut self, applied: AppliedTxn) {
-        self.bytes += applied.bytes();
-        self.records += applied.records().count();
-        self.txns.push_back(Arc::new(applied));
+    fn new(oldest: Revision) -> Self {
+        let since_catch_up = Written::default();
+        Self { oldest, txns: VecDeque::new(), bytes: 0, records: 0, since_catch_up }
+    }
+
+    fn push(&mut self, applied: Arc<AppliedTxn>) {
+        let (bytes, records) = (applied.bytes(), applied.records().count());
+        self.bytes += bytes;
+        self.records += records;
+        self.since_catch_up.txns += 1;
+        self.since_catch_up.bytes += bytes;
+        self.since_catch_up.records += records;
+        self.txns.push_back(applied);
         while self.is_too_long() {
             let Some(dropped) = self.txns.pop_front() else { break };
             self.bytes -= dropped.bytes();
             self.records -= dropped.records().count();
             self.oldest = dropped.revision;
         }
+    }
+
+    /// Whether all watches should be woken now. Starts a new count if so.
+    fn take_catch_up(&mut self) -> bool {
+        let Written { txns, bytes, records } = self.since_catch_up;
+        let is_due = txns >= HISTORY / CATCH_UP_FRACTION
+            || bytes >= HISTORY_BYTES / CATCH_UP_FRACTION
+            || records >= HISTORY_RECORDS / CATCH_UP_FRACTION;
+        if is_due {
+            self.since_catch_up = Written::default();
+        }
+        is_due
     }
 
     fn is_too_long(&self) -> bool {
@@ -106,35 +141,35 @@ impl AppliedTxn {
 impl Hub {
     /// A hub whose history starts at `revision`.
     pub fn new(revision: Revision) -> Arc<Self> {
-        let history =
-            Mutex::new(History { oldest: revision, txns: VecDeque::new(), bytes: 0, records: 0 });
         let head = watch::Sender::new(Head { revision, closed: false });
-        Arc::new(Self { history, head })
+        Arc::new(Self { history: Mutex::new(History::new(revision)), head, topics: Topics::new() })
     }
 
     /// Publishes a batch of applied transactions. Revisions must increase.
     pub fn publish(&self, txns: impl IntoIterator<Item = AppliedTxn>) {
-        let mut newest = None;
+        let txns: Vec<Arc<AppliedTxn>> = txns.into_iter().map(Arc::new).collect();
+        let Some(newest) = txns.last() else { return };
         let mut history = self.lock();
-        for txn in txns {
-            newest = Some(txn.revision);
-            history.push(txn);
+        for txn in &txns {
+            history.push(txn.clone());
         }
+        let catch_up = history.take_catch_up();
         drop(history);
-        if let Some(revision) = newest {
-            self.head.send_modify(|head| head.revision = revision);
+        // A woken watch reads the head, so the head changes first.
+        self.head.send_modify(|head| head.revision = newest.revision);
+        if catch_up {
+            return self.topics.notify_all();
+        }
+        for txn in &txns {
+            self.topics.notify_affected(txn);
         }
     }
 
     /// Discards all history, because the whole state was replaced at `revision`.
     pub fn reset(&self, revision: Revision) {
-        let mut history = self.lock();
-        history.oldest = revision;
-        history.txns.clear();
-        history.bytes = 0;
-        history.records = 0;
-        drop(history);
+        *self.lock() = History::new(revision);
         self.head.send_modify(|head| head.revision = revision);
+        self.topics.notify_all();
     }
 
     /// Waits until `revision` is published. Returns `false` if the hub is closed first.
@@ -147,6 +182,7 @@ impl Hub {
     /// Ends all watches after they have delivered the changes already published.
     pub fn close(&self) {
         self.head.send_modify(|head| head.closed = true);
+        self.topics.notify_all();
     }
 
     pub fn watch(self: &Arc<Self>, selection: Selection, from: Revision) -> Watch {

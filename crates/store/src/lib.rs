@@ -25,6 +25,7 @@ pub mod object;
 pub mod remote;
 pub mod snapshot;
 pub mod state;
+mod topics;
 pub mod trace;
 pub mod txn;
 pub mod version;

@@ -86,11 +86,21 @@ impl Watch {
 
     /// The next changes, at least one; `None` once the store has shut down. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<Vec<Change>, Compacted>> {
+        let hub = self.hub.clone();
         loop {
-            match self.step().await {
-                Some(Ok(changes)) if changes.is_empty() => {}
-                result => return result,
+            // Created before the head is read, so that no later notification is missed.
+            let notified = hub.topics.of_selection(&self.selection).notified();
+            let Head { revision, closed } = *self.head.borrow();
+            if revision > self.seen {
+                match self.advance(revision) {
+                    Ok(changes) if changes.is_empty() => {}
+                    result => return Some(result),
+                }
             }
+            if closed {
+                return None;
+            }
+            notified.await;
         }
     }
 
@@ -100,17 +110,19 @@ impl Watch {
         loop {
             let Head { revision, closed } = *self.head.borrow_and_update();
             if revision > self.seen {
-                let changes = self.hub.since(self.seen, revision, &self.selection);
-                if changes.is_ok() {
-                    self.seen = revision;
-                }
-                return Some(changes);
+                return Some(self.advance(revision));
             }
             if closed {
                 return None;
             }
             self.head.changed().await.ok()?;
         }
+    }
+
+    fn advance(&mut self, revision: Revision) -> Result<Vec<Change>, Compacted> {
+        let changes = self.hub.since(self.seen, revision, &self.selection)?;
+        self.seen = revision;
+        Ok(changes)
     }
 
     /// Everything up to this revision has been delivered.

@@ -3,3 +3,4 @@
 mod contract;
 mod model;
 mod remote;
+mod wake_ups;
