@@ -7,6 +7,7 @@ mod autoscaling;
 mod backup;
 mod calibration;
 mod clone;
+mod cluster_size;
 mod commits;
 mod console;
 mod create;
@@ -35,6 +36,7 @@ mod start;
 mod stored;
 mod tenants;
 mod tsdb;
+mod workers;
 
 use anyhow::Result;
 
@@ -105,6 +107,9 @@ pub fn run(args: &Args) -> Result<()> {
     }
     if wanted("scale") {
         scale::measure(&mut report, args.workers)?;
+    }
+    if wanted("cluster-size") {
+        cluster_size::measure(&mut report)?;
     }
     if wanted("failover") {
         failover::measure(&mut report)?;

@@ -1,25 +1,17 @@
 //! One voter with a thousand workers: the cost of their leases and VM updates, and the update
-//! latency. The workers' hosts are simulated in separate processes; their certificates,
-//! connections, stores, leases and agents are real.
+//! latency.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
-use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::daemon::{Daemon, binary};
+use super::daemon::Daemon;
 use super::report::{Report, percentile};
-use super::{memory, stored};
+use super::{memory, stored, workers};
 
-/// The workers in each simulator process.
-const WORKERS_PER_PROCESS: usize = 125;
 /// The VMs on each worker, and how many of them run.
 const VMS: usize = 20;
 const RUNNING: usize = 2;
@@ -32,9 +24,8 @@ const STEADY: f64 = 0.05;
 const WATCH: &str = "/v1/projects/default/vms?watch=true";
 
 pub fn measure(report: &mut Report, workers: usize) -> Result<()> {
-    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
-    let daemon = Daemon::start_with(vec!["--cluster-listen", address.leak()].leak())?;
-    let mut processes = spawn_workers(&daemon, workers)?;
+    let daemon = workers::start_voter()?;
+    let mut processes = workers::spawn(&daemon, workers)?;
     stored::fill(&daemon, workers * (VMS - RUNNING))?;
     let spec = json!({"cpus": 1, "memory": 64 << 20, "run": "running"});
     stored::add(&daemon, "up", workers * RUNNING, &spec)?;
@@ -64,62 +55,6 @@ pub fn measure(report: &mut Report, workers: usize) -> Result<()> {
     let details = format!("median {p50:.0} ms");
     report.at_most("change of a guest → watch at the voter, p99", p99, 1000.0, "ms", &details);
     Ok(())
-}
-
-/// A process that simulates many workers. It exits when its stdin is closed.
-struct WorkerProcess {
-    process: Child,
-    stdin: Option<ChildStdin>,
-    _keys: TempDir,
-}
-
-impl WorkerProcess {
-    fn set_change_rate(&mut self, per_second: f64) -> Result<()> {
-        let stdin = self.stdin.as_mut().context("the process has no stdin")?;
-        Ok(writeln!(stdin, "{per_second}")?)
-    }
-}
-
-impl Drop for WorkerProcess {
-    fn drop(&mut self) {
-        self.stdin = None;
-        let _ended = self.process.wait();
-    }
-}
-
-fn spawn_workers(daemon: &Daemon, workers: usize) -> Result<Vec<WorkerProcess>> {
-    let mut processes = Vec::new();
-    for first in (0..workers).step_by(WORKERS_PER_PROCESS) {
-        let mut client = daemon.client()?;
-        let keys = tempfile::tempdir()?;
-        let mut tokens = String::new();
-        for number in first..workers.min(first + WORKERS_PER_PROCESS) {
-            let meta = json!({"name": format!("worker-{number}")});
-            let spec = json!({"role": "worker", "loopback": true});
-            let token = client.post("/v1/join-tokens", &json!({"meta": meta, "spec": spec}))?;
-            tokens += token["secret"].as_str().context("a token without a secret")?;
-            tokens.push('\n');
-        }
-        let file = keys.path().join("tokens");
-        fs::write(&file, tokens)?;
-        let mut process = Command::new(binary())
-            .arg("fleet")
-            .arg("--tokens")
-            .arg(&file)
-            .arg("--dir")
-            .arg(keys.path())
-            .args(["--number", &(first / WORKERS_PER_PROCESS).to_string()])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let stdin = process.stdin.take();
-        let stdout = process.stdout.take().context("the process has no stdout")?;
-        processes.push(WorkerProcess { process, stdin, _keys: keys });
-        let mut line = String::new();
-        BufReader::new(stdout).read_line(&mut line)?;
-        println!("{first} + {}", line.trim());
-    }
-    Ok(processes)
 }
 
 /// Waits until `count` guests run, because guests that start later would never be updated.
