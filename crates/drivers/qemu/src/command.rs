@@ -30,7 +30,7 @@ use novacron_network::Tap;
 pub(super) use drives::{cdrom_id, disk_block, disk_device, medium_block, medium_nodes};
 pub(super) use firmware::FirmwareFiles;
 
-/// The number of empty PCI root ports for hotplugged devices.
+/// The number of empty PCI root ports for hot-plugged devices.
 pub(super) const SPARE_PORTS: usize = 4;
 /// The `pcie.0` slot whose functions are the spare ports. It is the last free slot, because QEMU
 /// assigns the others from the first one up.
@@ -323,7 +323,7 @@ fn backend(id: &str, cell: &GuestCell) -> Value {
     })
 }
 
-/// An empty PCI root port for hotplug, at function `function` of slot `slot`.
+/// An empty PCI root port for hot-plug, at function `function` of slot `slot`.
 fn root_port(id: &str, chassis: usize, slot: usize, function: usize) -> Value {
     json!({
         "driver": "pcie-root-port",

@@ -1,4 +1,4 @@
-//! The `hotplug` capability: hotplugs disks, CPUs and memory (`compute`, `online`) and NICs
+//! The `hotplug` capability: hot-plugs disks, CPUs and memory (`compute`, `online`) and NICs
 //! (`nics`), changes CD-ROM media, and edits the port forwards of user networks.
 //!
 //! QEMU asks the guest to release a disk, but reports nothing if the guest does not. The driver
@@ -88,7 +88,7 @@ impl Hotplug for QemuHypervisor {
 fn check_bus(drive: &Drive) -> Result<()> {
     if drive.bus == DiskBus::Sata {
         let message =
-            format!("disk \"{}\" is on SATA, which does not support hotplug", drive.serial);
+            format!("disk \"{}\" is on SATA, which does not support hot-plug", drive.serial);
         return Err(Error::unsupported(message));
     }
     Ok(())
@@ -185,7 +185,7 @@ impl Guest {
                 done => return done.map(drop),
             }
         }
-        let message = format!("all {} disk hotplug slots are in use", command::SPARE_PORTS);
+        let message = format!("all {} disk hot-plug slots are in use", command::SPARE_PORTS);
         Err(Error::conflict(message).hint("detach another disk, or restart the VM"))
     }
 

@@ -243,7 +243,7 @@ impl Guest {
         Err(Error::new(Code::Timeout, "QEMU did not report the guest's dirty rate"))
     }
 
-    /// Fails if disks were hotplugged, because source and target need the same device layout.
+    /// Fails if disks were hot-plugged, because source and target need the same device layout.
     pub(super) fn check_as_started(&self) -> Result<()> {
         if self.run.is_marked(Marker::DisksChanged) {
             let message = "the guest's disks have changed since it was started";

@@ -18,7 +18,7 @@ impl Hotplug for SimHypervisor {
     async fn attach(&self, handle: &Handle, drive: &Drive) -> Result<()> {
         self.latency().await;
         if drive.bus == DiskBus::Sata {
-            return Err(Error::unsupported("SATA does not support hotplug"));
+            return Err(Error::unsupported("SATA does not support hot-plug"));
         }
         self.world.update_guest(handle, |guest| {
             let (path, new) = SimDrive::of(drive);

@@ -24,7 +24,7 @@ async fn has_drive(driver: &dyn Hypervisor, handle: &Handle, disk: &DiskSource) 
     resize.grow(handle, disk, Bytes(0)).await.expect("the guest responds").is_some()
 }
 
-pub async fn disk_is_hotplugged(fixture: &dyn Fixture) {
+pub async fn disk_is_hot-plugged(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
@@ -36,7 +36,7 @@ pub async fn disk_is_hotplugged(fixture: &dyn Fixture) {
         hotplug(&*driver).attach(&handle, drive).await.expect("a free slot");
         assert!(has_drive(&*driver, &handle, &data.source).await);
     }
-    // The hotplugged disk behaves like any other, even after a daemon restart.
+    // The hot-plugged disk behaves like any other, even after a daemon restart.
     drop(driver);
     let driver = fixture.driver().await;
     hotplug(&*driver).attach(&handle, &data).await.expect("attach is idempotent");
@@ -57,7 +57,7 @@ pub async fn rejected_hotplug_leaves_guest_unchanged(fixture: &dyn Fixture) {
     let data = extra_drive(fixture, "data");
     let sata = Drive { bus: DiskBus::Sata, ..data.clone() };
     let refused = hotplug(&*driver).attach(&handle, &sata).await;
-    assert_eq!(refused.expect_err("hotplugged a SATA disk").code, Code::Unsupported);
+    assert_eq!(refused.expect_err("hot-plugged a SATA disk").code, Code::Unsupported);
     assert!(!has_drive(&*driver, &handle, &data.source).await);
     // Detaching or limiting a drive that the guest does not have is a no-op.
     for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! Device hotplug, as seen from inside a real guest.
+//! Device hot-plug, as seen from inside a real guest.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -89,7 +89,7 @@ async fn running_guest_attaches_and_detaches_disks() {
     assert!(starts_with(data.source.file().unwrap(), b"kept").await, "the write reached the file");
     let fixed = guest.hotplug().detach(&guest.handle, &guest.machine.drives[0].source).await;
     assert_eq!(fixed.unwrap_err().code, Code::Unsupported);
-    // The hotplug slot is free again.
+    // The hot-plug slot is free again.
     for serial in ["a", "b", "c", "d"] {
         guest.hotplug().attach(&guest.handle, &drive(&guest.qemu, serial)).await.unwrap();
     }
