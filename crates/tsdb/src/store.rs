@@ -125,7 +125,9 @@ impl Store {
                 result = self.write_head(&mut wal);
             }
             if result.is_err() {
-                self.write().head.keep_period(time - 2 * BLOCK_SPAN, time);
+                let start = time - 2 * BLOCK_SPAN;
+                wal.exceeds_head |= first < start || time < last;
+                self.write().head.keep_period(start, time);
             }
         }
         let accepted = self.write().head.append_scrape(time, values, self.options.max_series);
@@ -145,12 +147,31 @@ impl Store {
     fn write_head(&self, wal: &mut Wal) -> Result<()> {
         let Some((start, _)) = self.read().head.period() else { return Ok(()) };
         self.check_space()?;
+        if wal.exceeds_head {
+            self.write_log(wal)?;
+        }
         let mut writer = BlockWriter::create(&self.dir, self.number(), start, 0)?;
         self.read().head.write_to(&mut writer)?;
         let block = writer.commit(wal.segment_numbers())?;
         wal.clear();
         let mut state = self.write();
         state.head.clear();
+        state.wal_bytes = 0;
+        state.add_block(block);
+        Ok(())
+    }
+
+    /// Writes the logged samples to a block of their own. After a full disk, these are the hours in
+    /// which it filled up. Queries merge the samples that the head also has.
+    fn write_log(&self, wal: &mut Wal) -> Result<()> {
+        let mut logged = Head::default();
+        let read = Wal::replay(&self.dir, &wal.segment_numbers(), &mut logged, &mut Vec::new());
+        let Some((start, _)) = logged.period() else { return Ok(()) };
+        let mut writer = BlockWriter::create(&self.dir, self.number(), start, 0)?;
+        logged.write_to(&mut writer)?;
+        let block = writer.commit(read.segment_numbers())?;
+        wal.clear();
+        let mut state = self.write();
         state.wal_bytes = 0;
         state.add_block(block);
         Ok(())

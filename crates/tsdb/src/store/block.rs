@@ -7,7 +7,7 @@
 //! Only the directory of metric names stays in memory.
 
 use std::fs::{self, File};
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, ErrorKind, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -164,8 +164,11 @@ fn read_extent(file: &File, file_length: u64, extent: Extent) -> Result<Vec<u8>>
         return Err(TOO_SHORT);
     }
     let mut bytes = vec![0; extent.length];
-    file.read_exact_at(&mut bytes, extent.offset)?;
-    Ok(bytes)
+    match file.read_exact_at(&mut bytes, extent.offset) {
+        Ok(()) => Ok(bytes),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(TOO_SHORT),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Writes a block, metric by metric. The block exists only after [`BlockWriter::commit`].

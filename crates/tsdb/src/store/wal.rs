@@ -15,12 +15,15 @@ use crate::{Error, Labels, Result};
 
 const MAGIC: [u8; 4] = *b"NCWL";
 
+#[derive(Default)]
 pub struct Wal {
     dir: PathBuf,
-    /// The numbers of the segments whose samples are in the head.
+    /// The numbers of the segments whose samples are in no block yet.
     segments: Vec<u64>,
     bytes: u64,
     open: Option<Segment>,
+    /// The head has dropped samples that the segments may still have.
+    pub exceeds_head: bool,
 }
 
 struct Segment {
@@ -37,7 +40,7 @@ impl Wal {
         head: &mut Head,
         problems: &mut Vec<String>,
     ) -> Self {
-        let mut wal = Self { dir: dir.to_owned(), segments: Vec::new(), bytes: 0, open: None };
+        let mut wal = Self { dir: dir.to_owned(), ..Self::default() };
         for number in numbers {
             let path = files::path(dir, *number, SEGMENT);
             let content = fs::read(&path).map_err(Error::from);
@@ -95,7 +98,7 @@ impl Wal {
 
     /// Deletes all segments, after their samples were written to a block.
     pub fn clear(&mut self) {
-        (self.open, self.bytes) = (None, 0);
+        (self.open, self.bytes, self.exceeds_head) = (None, 0, false);
         for number in self.segments.drain(..) {
             files::remove(&files::path(&self.dir, number, SEGMENT));
         }

@@ -176,7 +176,46 @@ fn a_full_disk_keeps_recent_samples_in_memory_until_there_is_space() {
 }
 
 #[test]
-fn a_store_without_a_usable_directory_still_answers() {
+fn the_hours_before_a_full_disk_are_kept_however_long_it_stays_full() {
+    for (full_minutes, restarts) in [(200, false), (900, false), (900, true)] {
+        let (dir, has_space) = (directory(), Arc::new(AtomicBool::new(true)));
+        let flag = has_space.clone();
+        let has_space_now = Arc::new(move || flag.load(Ordering::Relaxed));
+        let options = Options { has_space: has_space_now, ..Options::default() };
+        let mut store = open(dir.path(), options.clone());
+        record(&store, 0..100);
+        has_space.store(false, Ordering::Relaxed);
+        let end = 100 + full_minutes;
+        for minute in 100..end {
+            if restarts && minute == 500 {
+                store = open(dir.path(), options.clone());
+            }
+            let values = vec![series("cpu_total", minute * 60)];
+            assert!(store.append(START + minute * MINUTE, values).is_err());
+        }
+        has_space.store(true, Ordering::Relaxed);
+        record(&store, end..end + 2);
+        let store = open(dir.path(), options);
+        let before = value(&store, "count_over_time(cpu_total[1d])", START + 99 * MINUTE);
+        assert_eq!(before, "100", "{full_minutes}");
+        assert_eq!(value(&store, "resets(cpu_total[1d])", START + end * MINUTE), "0");
+    }
+}
+
+#[test]
+fn a_block_that_is_truncated_while_it_is_open_does_not_stop_downsampling() {
+    let dir = directory();
+    let store = open(dir.path(), Options { raw_retention: HOUR, ..Options::default() });
+    record(&store, 0..28 * 60);
+    let first = files(dir.path(), "block").remove(0);
+    fs::File::options().write(true).open(&first).unwrap().set_len(10).unwrap();
+    store.maintain(START + 28 * HOUR).unwrap();
+    assert!(!first.exists());
+    assert_eq!(value(&store, "rate(cpu_total[1h])", START + 12 * HOUR), "1");
+}
+
+#[test]
+fn a_store_without_a_usable_directory_still_serves_queries() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let (store, problems) = Store::open(file.path(), Options::default());
     assert!(problems.len() == 1 && store.append(START, vec![series("cpu_total", 1)]).is_err());
