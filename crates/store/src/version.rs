@@ -25,6 +25,8 @@ pub const LEARNED_MODELS: u32 = 4;
 pub const PROFILES: u32 = 4;
 /// Added alerts, their rules, routes and silences, and saved dashboards.
 pub const ALERTS: u32 = 4;
+/// Added the route by which members read each other's stored metrics.
+pub const STORED_METRICS: u32 = 4;
 /// Added the trace context of tasks.
 pub const TRACING: u32 = 4;
 /// Added load balancers.

@@ -91,9 +91,7 @@ pub async fn select(
     let response = timeout(HEADERS_TIMEOUT.min(remaining), sent).await.map_err(|_| late())?;
     let response = response.map_err(|_| Error::unavailable("it cannot be reached"))?;
     if !response.status().is_success() {
-        return Err(Error::unavailable(
-            "it is starting, or runs a release without a metrics store",
-        ));
+        return Err(Error::unavailable("it is starting"));
     }
     let body = timeout_at(deadline.into(), read(response.into_body(), RESPONSE_BYTES_MAX)).await;
     let body = body.map_err(|_| late())?;

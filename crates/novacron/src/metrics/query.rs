@@ -15,6 +15,7 @@ use novacron_model::monitoring::query::{
     MetricsQuery, PROJECT_LABEL, Point, Projects, Query, QueryResult, ResultType, Series,
 };
 use novacron_model::{Code, Error, Member, Node, Object, Project, Result, Time};
+use novacron_store::version::{self, STORED_METRICS};
 use novacron_store::{Store, object};
 use novacron_tsdb::promql::{self, Limits, Plan, ValueType};
 use novacron_tsdb::{Condition, Labels, Matcher, Selected, Selection};
@@ -97,7 +98,7 @@ impl ClusterQuery {
         }
         let mut all = self.local.select(selections.to_vec(), max_samples, deadline).await?;
         let Some((directory, own_number)) = &self.peers else {
-            let warning = "this worker answers only from its own store; set NOVACRON_TOKEN to \
+            let warning = "this worker reads only its own store; set NOVACRON_TOKEN to \
                 query the whole cluster";
             result.warnings.push(warning.to_owned());
             return Ok((all, result));
@@ -114,10 +115,14 @@ impl ClusterQuery {
             if member.spec.number == *own_number {
                 continue;
             }
+            // During a rolling upgrade, the members that were upgraded already have the route.
+            let known = version::active(state.state()).max(member.status.version.unwrap_or(0));
             responses.push(async move {
                 let name = member.meta.name;
                 let response = if is_down {
                     Err(Error::unavailable("it is down"))
+                } else if known < STORED_METRICS {
+                    Err(Error::unavailable("it runs a release without a metrics store"))
                 } else {
                     peers::select(directory, &name, selections, max_samples, deadline).await
                 };
