@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::balancer::{self, Balancer};
 use super::group::spread_name;
-use super::{FLEET, TEMPLATE_INDEX};
+use super::{FLEET, TEMPLATE_INDEX, template};
 use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record};
 use crate::events::{self, EventDraft};
 use crate::index::{self, Row, row};
@@ -162,7 +162,8 @@ impl<'a> Context<'a> {
         Ok(Plan::commit(txn))
     }
 
-    /// Wakes the group when a member changes, and keeps the templates that it may still need.
+    /// Wakes the group when a member changes, and keeps the templates that it may still need,
+    /// with the images and networks of the versions from which it creates members.
     fn rows(&self) -> Vec<Row> {
         let project = Some(self.project.meta.uid);
         let members = self.fleet.members.iter();
@@ -171,6 +172,12 @@ impl<'a> Context<'a> {
         let templates = templates.map(|it| key::object::<Template>(project, it.name.as_str()));
         let mut rows: Vec<Row> = vms.map(|vm_key| row(index::WAITS_ON, &vm_key)).collect();
         rows.extend(templates.map(|template_key| row(TEMPLATE_INDEX, &template_key)));
+        if let Ok(project) = ProjectRef::of(self.state, self.group) {
+            for version in std::iter::once(&self.wanted).chain(&self.fleet.stable) {
+                let needed = template::dependency_rows(self.state, &project, version);
+                rows.extend(needed.unwrap_or_default());
+            }
+        }
         rows.sort();
         rows.dedup();
         rows

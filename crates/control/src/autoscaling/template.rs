@@ -70,7 +70,8 @@ impl Resource for Template {
             request.put_changed(&mut txn, old, &new, None)?;
             return Ok(Admitted::done(txn));
         }
-        prune_versions(request, &mut txn, old)?;
+        let pruned = prune_versions(request, &mut txn, old)?;
+        delete_copies(request, &mut txn, old, &new.spec, &pruned)?;
         request.put_changed(&mut txn, old, &new, Some(rows))?;
         Ok(Admitted { txn, task })
     }
@@ -89,13 +90,10 @@ impl Resource for Template {
             return Err(Error::conflict(message)
                 .hint("delete them, or wait until they have rolled out another template"));
         }
-        let own = Key::new(&template_key);
         let mut txn =
             Txn::new().require(Precondition::NoIndex(TEMPLATE_INDEX.to_owned(), template_key));
         for image in unused_images(request.state, &project, old) {
-            let (name, value) = row(index::IMAGE, &image.meta.uid);
-            txn.preconditions.push(Precondition::NoIndexBeside(name, value, own.clone()));
-            storage_placement::mark_for_deletion(request, &mut txn, &image)?;
+            delete_copy(request, &mut txn, old, &image)?;
         }
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
@@ -136,6 +134,18 @@ pub(super) fn definition(
         Error::invalid("spec.template_version", format!("{template} does not exist"))
             .hint(format!("`novacron template show {}` lists the versions", template.name))
     })
+}
+
+/// The index rows that keep the image and the networks of a version from being deleted.
+pub(super) fn dependency_rows(
+    state: &Snapshot,
+    project: &ProjectRef,
+    template: &TemplateRef,
+) -> Result<Vec<Row>> {
+    let spec = definition(state, project.uid, template)?;
+    let mut rows = network_rows(state, project, &spec)?;
+    rows.extend(image_of(state, project, &spec)?.map(|image| row(index::IMAGE, &image.meta.uid)));
+    Ok(rows)
 }
 
 /// Completes and validates the spec, and stores it as a version. Returns the template's index rows
@@ -251,8 +261,43 @@ fn unused_images(
     images
 }
 
-/// Removes the oldest versions, except those that a group uses or may fall back to.
-fn prune_versions(request: &Request<'_>, txn: &mut Txn, old: &Object<Template>) -> Result<()> {
+fn delete_copy(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    template: &Object<Template>,
+    image: &Object<Image>,
+) -> Result<()> {
+    let own = key::object::<Template>(Some(request.project_ref()?.uid), template.name());
+    let (name, value) = row(index::IMAGE, &image.meta.uid);
+    txn.preconditions.push(Precondition::NoIndexBeside(name, value, Key::from(own)));
+    storage_placement::mark_for_deletion(request, txn, image).map(drop)
+}
+
+/// Deletes the copied images that no remaining version and no other object uses.
+fn delete_copies(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    old: &Object<Template>,
+    new: &TemplateSpec,
+    pruned: &[u64],
+) -> Result<()> {
+    let kept = old.status.versions.iter().filter(|summary| !pruned.contains(&summary.version));
+    let kept: Vec<_> = kept.filter_map(|it| it.image.as_ref()).chain(&new.vm.image).collect();
+    for image in unused_images(request.state, &request.project_ref()?, old) {
+        if !kept.iter().any(|name| name.as_str() == image.name()) {
+            delete_copy(request, txn, old, &image)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the oldest versions, except those that a group uses or may fall back to. Returns their
+/// numbers.
+fn prune_versions(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    old: &Object<Template>,
+) -> Result<Vec<u64>> {
     let template_key = key::object::<Template>(Some(request.project_ref()?.uid), old.name());
     let groups = object::indexed::<ScalingGroup>(request.state, TEMPLATE_INDEX, &template_key);
     let is_used = |version: u64| {
@@ -263,11 +308,13 @@ fn prune_versions(request: &Request<'_>, txn: &mut Txn, old: &Object<Template>) 
                 || used.any(|it| it.name.as_str() == old.name() && it.version == version)
         })
     };
+    let mut pruned = Vec::new();
     for summary in &old.status.versions {
         if summary.version + VERSIONS_KEPT <= old.meta.generation + 1 && !is_used(summary.version) {
             let keys = sections(summary.version).map(|name| key::section(&template_key, &name));
             txn.deletes.extend(keys.map(Key::from));
+            pruned.push(summary.version);
         }
     }
-    Ok(())
+    Ok(pruned)
 }

@@ -56,6 +56,45 @@ fn each_change_is_a_version_and_old_ones_are_pruned_unless_used() {
 }
 
 #[test]
+fn the_image_and_network_of_a_pinned_version_cannot_be_deleted() {
+    let mut world = World::single();
+    world.image("old", Some(1));
+    world.create::<Network>("lan", json!({"kind": "bridge", "bridge": "br0"})).unwrap();
+    let first = json!({"image": "old", "nics": [{"network": "lan"}]});
+    world.create::<Template>("app", json!({"vm": first})).unwrap();
+    let policy = json!({"min": 0, "max": 1, "size": 0});
+    let group = json!({"template": "app", "template_version": 1, "policy": policy});
+    world.create::<ScalingGroup>("web", group).unwrap();
+    world.set::<Template>("app", &json!({"vm": member_vm(1)})).unwrap();
+    world.run();
+    assert!(error_text(world.delete::<Image>("old", false)).contains("scaling group \"web\""));
+    assert!(error_text(world.delete::<Network>("lan", false)).contains("scaling group \"web\""));
+
+    world.set::<ScalingGroup>("web", &json!({"template_version": 2})).unwrap();
+    world.run();
+    world.delete::<Image>("old", false).unwrap();
+    world.delete::<Network>("lan", false).unwrap();
+}
+
+#[test]
+fn a_copied_image_is_deleted_with_its_last_version() {
+    let mut world = World::new(&[("n1", 64, 512)]);
+    world.create::<Vm>("web", member_vm(1)).unwrap();
+    world.run();
+    world.create::<Template>("app", json!({"from": {"vm": "web"}})).unwrap();
+    world.run_planners();
+    let content = json!({"kind": "disk", "ready": world.now.to_string(), "virtual_size": 1 << 30});
+    world.report(&world.key::<Image>("template-app-1"), "content", &content);
+    world.run();
+    for cpus in 2..=21 {
+        assert!(world.get::<Image>("template-app-1").meta.deleting.is_none(), "{cpus}");
+        world.set::<Template>("app", &json!({"vm": member_vm(cpus)})).unwrap();
+    }
+    world.run();
+    assert!(world.list::<Image>().is_empty());
+}
+
+#[test]
 fn what_only_one_vm_can_have_is_refused() {
     let mut world = World::single();
     for (field, value, expected) in [
