@@ -5,6 +5,7 @@
 //! reports refusals.
 
 mod permissions;
+mod prerequisites;
 mod roles;
 mod user_permissions;
 

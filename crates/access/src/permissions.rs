@@ -50,6 +50,11 @@ impl Permission {
         let (kind, verb) = NAMES[index];
         Some(Self { kind, verb, index })
     }
+
+    /// Its kind and verb.
+    pub(crate) fn name(self) -> (&'static str, &'static str) {
+        (self.kind, self.verb)
+    }
 }
 
 impl fmt::Display for Permission {

@@ -83,7 +83,8 @@ fn check_requirement(
     match requirement {
         Some(Requirement::Authenticated) => Ok(()),
         Some(Requirement::InProject(permission)) => {
-            require_permission(caller, &permissions, permission, scope)
+            let mut needed = std::iter::once(permission).chain(permission.prerequisites());
+            needed.try_for_each(|it| require_permission(caller, &permissions, it, scope))
         }
         Some(Requirement::System(permission)) => {
             require_permission(caller, &permissions, permission, AccessScope::System)

@@ -105,6 +105,29 @@ async fn project_role_allows_exactly_its_permissions() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_custom_role_gains_nothing_through_another_kind() {
+    let server = Server::start().await;
+    let mut tokens = Vec::new();
+    for (name, more) in [("narrow", "task:read"), ("wide", "vm:*")] {
+        let spec = json!({ "permissions": ["*:restore", "template:*", "scaling-group:*", more] });
+        let role = json!({ "meta": { "name": name }, "spec": spec });
+        server.post("/v1/roles", role).await.expect(StatusCode::CREATED);
+        tokens.push(server.user(name, &[(name, json!({ "project": "default" }))]).await);
+    }
+    for (path, lacking) in [
+        ("templates", "vm:update"),
+        ("scaling-groups", "vm:create"),
+        ("backups/absent/restore", "vm:create"),
+    ] {
+        let path = format!("/v1/projects/default/{path}");
+        let narrow = server.send_as(&tokens[0], Method::POST, &path, &json!({})).await;
+        assert!(narrow.expect(StatusCode::FORBIDDEN).to_string().contains(lacking), "{path}");
+        let wide = server.send_as(&tokens[1], Method::POST, &path, &json!({})).await;
+        assert_ne!(wide.status, StatusCode::FORBIDDEN, "{path}");
+    }
+}
+
 /// The types of the GraphQL schema by name.
 async fn types(server: &Server) -> BTreeMap<String, Value> {
     let of = "kind name ofType { kind name ofType { kind name ofType { kind name } } }";
