@@ -231,7 +231,7 @@ fn spawn_actor(node: &Node, actor: impl Future<Output = ()> + Send + 'static) {
 /// Forwards the driver's events to the actors of the affected guests.
 pub(crate) async fn forward_guest_events(node: Arc<Node>) {
     use futures::StreamExt;
-    let mut events = node.config.hypervisor.events();
+    let mut events = node.drivers.events();
     loop {
         let event = tokio::select! {
             () = node.shutdown.cancelled() => return,

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod affinity;
 pub(crate) mod directories;
+pub(crate) mod drivers;
 pub(crate) mod file_mode;
 pub(crate) mod migration_transport;
 pub(crate) mod stale_guests;

@@ -23,7 +23,9 @@ use crate::storage::pool::{ByteStream, Pools};
 pub struct AgentConfig {
     /// Name of the node.
     pub node: Name,
+    /// The driver of QEMU VMs; a `MissingDriver` on a node without QEMU.
     pub hypervisor: Arc<dyn Hypervisor>,
+    pub other_drivers: Vec<Arc<dyn Hypervisor>>,
     pub pools: Arc<dyn Pools>,
     pub network: Arc<dyn NetworkDriver>,
     pub peers: Arc<dyn PeerClient>,

@@ -27,8 +27,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const WATCHED: [&str; 5] = ["network", "port", "security-group", "floating-ip", "load-balancer"];
 
 pub(crate) async fn run(node: Arc<Node>) {
-    let hypervisor = node.config.hypervisor.clone();
-    let mut links: BoxStream<'static, ()> = match hypervisor.bridges() {
+    let bridges = node.drivers.enabled().into_iter().find_map(novacron_driver::Hypervisor::bridges);
+    let mut links: BoxStream<'static, ()> = match bridges {
         Some(bridges) => bridges.changes(),
         None => Box::pin(futures::stream::pending()),
     };

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::sync::Arc;
 
+use novacron_driver::Hypervisor;
 use novacron_model::{
-    Error, Kind, Object, Pool as PoolKind, Project, ProjectName, Result, Time, key,
+    Error, Kind, Object, Pool as PoolKind, Project, ProjectName, Result, Time, Vm, key,
 };
 use novacron_store::{CommitError, Key, Snapshot, Store, Txn, object};
 use tokio::sync::{Mutex, OnceCell, Semaphore};
@@ -17,6 +18,7 @@ use uuid::Uuid;
 use crate::actors::Actors;
 use crate::cluster::baseline::BaselineCache;
 use crate::cluster::lease::LeaseStates;
+use crate::compute::drivers::Drivers;
 use crate::compute::migration_transport::Transfers;
 use crate::compute::vm_log::VmLogs;
 use crate::config::AgentConfig;
@@ -43,6 +45,7 @@ type OpenedOnce = Arc<OnceCell<Arc<dyn Pool>>>;
 
 pub(crate) struct Node {
     pub config: AgentConfig,
+    pub drivers: Drivers,
     pub store: Arc<dyn Store>,
     pub progress: ProgressTracker,
     pub remote_progress: RemoteProgress,
@@ -76,6 +79,7 @@ impl Node {
         let span = tracing::error_span!(parent: None, NODE_SPAN, name = config.node.as_str());
         let leases = LeaseStates::new(config.leasing.clone());
         Arc::new(Self {
+            drivers: Drivers::new(&config),
             config,
             store,
             progress,
@@ -106,6 +110,11 @@ impl Node {
 
     pub fn name(&self) -> &str {
         self.config.node.as_str()
+    }
+
+    /// The driver of a VM's guest.
+    pub fn driver(&self, vm: &Object<Vm>) -> &Arc<dyn Hypervisor> {
+        self.drivers.get(vm.spec.driver)
     }
 
     pub fn span(&self) -> &Span {

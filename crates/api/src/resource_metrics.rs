@@ -61,7 +61,8 @@ pub async fn of_vms(
     let mut items = items.collect::<ApiResult<Vec<_>>>()?;
     let mut missing = Vec::new();
     for (vm, item) in vms.iter().zip(&mut items) {
-        let runs = vm.status.runtime.as_ref().is_some_and(|runtime| runtime.pid.is_some());
+        let runs =
+            vm.status.runtime.as_ref().is_some_and(novacron_model::compute::vm::Runtime::has_guest);
         let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
         if runs
             && item.now.is_none()
@@ -95,7 +96,7 @@ pub fn parse_since(text: &str) -> ApiResult<Time> {
 
 /// A VM's current CPUs and memory; spec changes may be pending until a restart.
 pub fn size_of_vm(vm: &Object<Vm>) -> (u32, Bytes) {
-    let running = vm.status.runtime.as_ref().filter(|runtime| runtime.pid.is_some());
+    let running = vm.status.runtime.as_ref().filter(|runtime| runtime.has_guest());
     match running.and_then(|runtime| runtime.hardware.as_ref()) {
         Some(hardware) => (hardware.cpus, hardware.memory),
         None => (vm.spec.cpus, vm.spec.memory),

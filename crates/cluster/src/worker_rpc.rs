@@ -221,7 +221,7 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     };
     let vm = vm_on_node(&state, vm.as_str(), node.as_str());
     let prefix = vm.as_ref().map(|vm| firmware_state::prefix(vm.meta.uid));
-    let password = vm.and_then(|vm| vm.spec.cloud_init?.password);
+    let password = vm.and_then(|vm| vm.spec.password().cloned());
     let password = password.as_ref().and_then(decrypt);
     let is_own = |plain: &String| {
         for_backups.contains(plain)

@@ -22,6 +22,7 @@ pub mod secrets;
 pub mod series;
 
 use novacron_model::backup::{BackupSource, BackupSpec, BackupStatus};
+use novacron_model::compute::driver::Capability;
 use novacron_model::request::Draft;
 use novacron_model::storage::volume::Location;
 use novacron_model::task::Action;
@@ -138,6 +139,7 @@ fn check_source<'a>(
     project: &ProjectRef,
     vm: &'a Object<Vm>,
 ) -> Result<&'a Name> {
+    vm.spec.driver.require(Capability::Backups)?;
     let name = vm.name();
     vm::check_not_deleting_or_migrating(vm)?;
     if vm.spec.disks.is_empty() {

@@ -3,6 +3,7 @@
 pub mod balance;
 pub mod cpu_set;
 pub mod device_class;
+pub mod driver;
 pub mod file_mode;
 pub mod group;
 pub mod guest_access;

@@ -131,6 +131,7 @@ pub enum LogFormat {
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Qemu {
+    pub enabled: bool,
     pub binary: PathBuf,
     pub cpu_without: Vec<String>,
     pub own_users: bool,
@@ -138,7 +139,12 @@ pub struct Qemu {
 
 impl Default for Qemu {
     fn default() -> Self {
-        Self { binary: "qemu-system-x86_64".into(), cpu_without: Vec::new(), own_users: true }
+        Self {
+            enabled: true,
+            binary: "qemu-system-x86_64".into(),
+            cpu_without: Vec::new(),
+            own_users: true,
+        }
     }
 }
 

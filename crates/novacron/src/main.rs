@@ -9,6 +9,7 @@ mod config;
 mod data_dir;
 mod db;
 mod doctor;
+mod drivers;
 mod fleet;
 mod gateway;
 mod help;

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use novacron_agent::cluster::lease::{LeaseClient, LeaseConfig};
 use novacron_agent::storage::pool::HostPools;
 use novacron_agent::{Agent, AgentConfig, AgentHandle, HostFacts, Timing};
 use novacron_cluster::{AgentDeps, clock};
-use novacron_driver_qemu::{QemuConfig, QemuHypervisor};
 use novacron_host::hardware::Hardware;
 use novacron_host::metrics::HostLoad;
 use novacron_host::watchdog::ProcessWatchdog;
@@ -22,31 +21,24 @@ use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::watchdog;
 
-/// Starts the agent for this host, with QEMU.
+/// Starts the agent for this host.
 pub async fn start_agent(
     config: &Config,
     data: &DataDir,
     deps: AgentDeps,
     store: &Arc<dyn Store>,
 ) -> Result<AgentHandle> {
-    let qemu = QemuConfig {
-        binary: config.qemu.binary.clone(),
-        cpu_without: config.qemu.cpu_without.clone(),
-        own_users: config.qemu.own_users,
-        ..QemuConfig::new(data.path())
-    };
-    let hypervisor =
-        QemuHypervisor::new(qemu).await.context("`novacron doctor` says what to install")?;
     let mut host = host_facts(Hardware::probe());
-    host.remarks.extend(hypervisor.remarks());
-    let network = crate::network::driver(config, data, hypervisor.guest_user(), &mut host.remarks);
+    let drivers = crate::drivers::open(config, data, &mut host.remarks).await?;
+    let network = crate::network::driver(config, data, drivers.guest_user, &mut host.remarks);
     let AgentDeps { node, neighbours, lessor, secrets } = deps;
     let limits = Limits { virtual_size: config.images.max_virtual_size, ..Limits::default() };
     let pools = HostPools::new(data.path(), QemuImg::new("qemu-img"), limits)
         .with_catalogue(config.images.catalogue());
     let agent = AgentConfig {
         node,
-        hypervisor: Arc::new(hypervisor),
+        hypervisor: drivers.qemu,
+        other_drivers: drivers.others,
         pools: Arc::new(pools),
         network: Arc::new(network),
         peers: neighbours,

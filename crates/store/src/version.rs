@@ -45,6 +45,8 @@ pub const FIRMWARE_STATE: u32 = 4;
 pub const MORE_IMAGE_FORMATS: u32 = 4;
 /// Added backups of VMs, with their repositories, keys and jobs.
 pub const BACKUPS: u32 = 4;
+/// Added drivers other than QEMU, and container images.
+pub const DRIVERS: u32 = 4;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -157,7 +157,7 @@ impl Served<'_> {
 
     async fn guest(&self) -> Result<Option<Handle>> {
         match &self.volume.status.attachment {
-            Some(attachment) => self.node.config.hypervisor.find(attachment.vm_uid).await,
+            Some(attachment) => self.node.drivers.find(attachment.vm_uid).await,
             None => Ok(None),
         }
     }

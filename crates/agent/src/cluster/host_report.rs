@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_driver::Hypervisor;
 use novacron_model::cluster::node::{HypervisorReport, NodeReport};
 use novacron_model::storage::pool::{self, PoolNode, PoolUsage};
 use novacron_model::{Error, Kind, Node as NodeKind, Object, Pool as PoolKind, Result, Time, key};
@@ -89,7 +90,6 @@ async fn report_node(node: &Node, started: Time) -> Result<()> {
 
 fn node_report(node: &Node, started: Time) -> NodeReport {
     let host = &node.config.host;
-    let driver = node.config.hypervisor.capabilities();
     NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         hostname: host.hostname.clone(),
@@ -101,18 +101,23 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
         huge_pages: host.huge_pages,
         cells: host.cells.clone(),
         devices: Vec::new(),
-        hypervisors: vec![HypervisorReport {
-            driver: driver.driver.to_owned(),
-            version: driver.version.clone(),
-            accelerator: driver.accelerator.clone(),
-            reason: driver.reason.clone(),
-            powers: driver.optional.iter().map(|capability| (*capability).to_owned()).collect(),
-            lacks: driver.lacks.iter().map(|part| (*part).to_owned()).collect(),
-            cpu: driver.cpu.clone(),
-            machine_types: driver.machine_types.clone(),
-        }],
+        hypervisors: node.drivers.enabled().into_iter().map(driver_report).collect(),
         remarks: host.remarks.clone(),
         simulated: host.simulated,
+    }
+}
+
+fn driver_report(driver: &dyn Hypervisor) -> HypervisorReport {
+    let driver = driver.capabilities();
+    HypervisorReport {
+        driver: driver.driver.to_owned(),
+        version: driver.version.clone(),
+        accelerator: driver.accelerator.clone(),
+        reason: driver.reason.clone(),
+        powers: driver.optional.iter().map(|capability| (*capability).to_owned()).collect(),
+        lacks: driver.lacks.iter().map(|part| (*part).to_owned()).collect(),
+        cpu: driver.cpu.clone(),
+        machine_types: driver.machine_types.clone(),
     }
 }
 

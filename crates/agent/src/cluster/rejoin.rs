@@ -54,12 +54,12 @@ pub(crate) async fn rejoin_cluster(node: &Node, state: &Snapshot) -> Result<()> 
         placement.and_then(|placement| placement.node.as_ref()) != Some(&node.config.node)
     };
     for vm in object::list::<Vm>(state, None).iter().filter(|vm| is_elsewhere(vm)) {
-        if let Some(guest) = node.config.hypervisor.find(vm.meta.uid).await? {
+        if let Some(guest) = node.driver(vm).find(vm.meta.uid).await? {
             tracing::warn!(
                 vm = vm.name(),
                 "killing a guest whose VM moved to another node in the recovery"
             );
-            node.config.hypervisor.destroy(&guest).await?;
+            node.driver(vm).destroy(&guest).await?;
         }
     }
     let key = key::object::<Member>(None, node.name());
@@ -85,10 +85,10 @@ async fn clear_fence(node: &Node, state: &Snapshot) -> Result<()> {
         here.is_some_and(|placement| placement.owns_epoch(guest.epoch))
     };
     let config = &node.config;
-    for guest in config.hypervisor.guests().await?.iter().filter(|guest| !is_own(guest)) {
+    for guest in node.drivers.guests().await?.iter().filter(|guest| !is_own(guest)) {
         tracing::warn!(uid = %guest.uid, "killing a guest reassigned during fencing");
-        config.hypervisor.destroy(guest).await?;
-        config.hypervisor.forget(guest.uid).await?;
+        node.drivers.of_handle(guest).destroy(guest).await?;
+        node.drivers.of_handle(guest).forget(guest.uid).await?;
         config.cidata.remove(guest.uid).await?;
     }
     let own = object::expect::<NodeKind>(state, None, node.name())?;

@@ -9,13 +9,13 @@ use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
 use novacron_driver::Handle;
 use novacron_driver::{Agent as GuestAgentCapability, Exec, Serial};
+use novacron_model::compute::driver::Capability;
 use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::{Error, FileMode, Object, Result, Vm};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::mpsc::Receiver;
 use tokio_util::io::{ReaderStream, StreamReader};
-use uuid::Uuid;
 
 use crate::AgentHandle;
 use crate::compute::directories;
@@ -37,8 +37,9 @@ const LOG_WINDOW: u64 = 64 << 10;
 impl AgentHandle {
     /// Opens the serial console, after replaying up to `replay` bytes of earlier output.
     pub async fn serial(&self, vm: &Object<Vm>, replay: u64) -> Result<Box<dyn Duplex>> {
+        vm.spec.driver.require(Capability::Console)?;
         let handle = running(vm)?;
-        let serial = self.serial_capability()?;
+        let serial = self.serial_capability(vm)?;
         let stream = serial.open(&handle).await?;
         let before = serial.tail(vm.meta.uid, replay).await?;
         let (read, write) = tokio::io::split(stream);
@@ -47,8 +48,9 @@ impl AgentHandle {
 
     /// An RFB connection.
     pub async fn screen(&self, vm: &Object<Vm>) -> Result<Box<dyn Duplex>> {
+        vm.spec.driver.require(Capability::Screen)?;
         let handle = running(vm)?;
-        let screen = self.node.config.hypervisor.screen().ok_or_else(|| unsupported("screens"))?;
+        let screen = self.node.driver(vm).screen().ok_or_else(|| unsupported("screens"))?;
         Ok(Box::new(screen.open(&handle).await?))
     }
 
@@ -62,13 +64,14 @@ impl AgentHandle {
     ) -> Result<ByteStream> {
         match source {
             LogSource::Serial => self.serial_log(vm, tail, follow).await,
-            LogSource::Qemu => self.driver_log(vm.meta.uid, tail, follow).await,
+            LogSource::Qemu => self.driver_log(vm, tail, follow).await,
             LogSource::Agent => Ok(self.node.vm_logs.read(vm.meta.uid, tail, follow)),
         }
     }
 
-    async fn driver_log(&self, uid: Uuid, tail: u64, follow: bool) -> Result<ByteStream> {
-        let hypervisor = self.node.config.hypervisor.clone();
+    async fn driver_log(&self, vm: &Object<Vm>, tail: u64, follow: bool) -> Result<ByteStream> {
+        let uid = vm.meta.uid;
+        let hypervisor = self.node.driver(vm).clone();
         let before = hypervisor.log(uid, tail).await?;
         let first = futures::stream::iter([Ok(bytes::Bytes::from(before))]);
         if !follow {
@@ -94,7 +97,7 @@ impl AgentHandle {
     }
 
     async fn serial_log(&self, vm: &Object<Vm>, tail: u64, follow: bool) -> Result<ByteStream> {
-        let serial = self.serial_capability()?;
+        let serial = self.serial_capability(vm)?;
         let before = serial.tail(vm.meta.uid, tail).await?;
         let before = futures::stream::iter([Ok(bytes::Bytes::from(before))]);
         match running(vm) {
@@ -119,7 +122,7 @@ impl AgentHandle {
             STANDARD.decode(stdin).map_err(|_| Error::invalid("stdin", "stdin is not base64"))?;
         let timeout = exec.timeout.map_or(EXEC_TIMEOUT, |seconds| Duration::from_secs(seconds.0));
         let exec = Exec { argv: exec.argv, env: exec.env, stdin, timeout };
-        let output = self.guest_agent_capability()?.exec(&handle, &exec).await?;
+        let output = self.guest_agent_capability(vm)?.exec(&handle, &exec).await?;
         Ok(ExecResult {
             exit_code: output.exit_code,
             stdout: STANDARD.encode(output.stdout),
@@ -137,7 +140,7 @@ impl AgentHandle {
         signals: Receiver<u8>,
     ) -> Result<Receiver<ExecItem>> {
         let handle = running(vm)?;
-        let streaming = self.guest_agent_capability()?.streaming();
+        let streaming = self.guest_agent_capability(vm)?.streaming();
         let streaming = streaming.ok_or_else(|| unsupported("streamed exec"))?;
         streaming.start(&handle, program, stdin, signals).await
     }
@@ -149,12 +152,12 @@ impl AgentHandle {
         path: &str,
         with_entries: bool,
     ) -> Result<GuestListing> {
-        directories::list(self.guest_agent_capability()?, &running(vm)?, path, with_entries).await
+        directories::list(self.guest_agent_capability(vm)?, &running(vm)?, path, with_entries).await
     }
 
     /// Creates a directory in the guest, unless it exists.
     pub async fn make_directory(&self, vm: &Object<Vm>, path: &str, mode: FileMode) -> Result<()> {
-        directories::create(self.guest_agent_capability()?, &running(vm)?, path, mode).await
+        directories::create(self.guest_agent_capability(vm)?, &running(vm)?, path, mode).await
     }
 
     /// Writes a file in the guest, and returns its resulting mode if the guest can report it.
@@ -165,7 +168,7 @@ impl AgentHandle {
         mode: Option<FileMode>,
         content: ByteStream,
     ) -> Result<Option<FileMode>> {
-        let (handle, agent) = (&running(vm)?, self.guest_agent_capability()?);
+        let (handle, agent) = (&running(vm)?, self.guest_agent_capability(vm)?);
         let file = GuestFile { agent, handle, path };
         let mut from = StreamReader::new(content.map(|chunk| chunk.map_err(std::io::Error::other)));
         file.restrict(mode).await?;
@@ -175,16 +178,16 @@ impl AgentHandle {
 
     /// The mode of a file in the guest, if the guest can report it.
     pub async fn file_mode(&self, vm: &Object<Vm>, path: &str) -> Result<Option<FileMode>> {
-        let (handle, agent) = (&running(vm)?, self.guest_agent_capability()?);
+        let (handle, agent) = (&running(vm)?, self.guest_agent_capability(vm)?);
         GuestFile { agent, handle, path }.apply(None).await
     }
 
     /// Streams a file of the guest. A failure before the first byte is returned as an error.
     pub async fn pull(&self, vm: &Object<Vm>, path: &str) -> Result<ByteStream> {
         let handle = running(vm)?;
-        self.guest_agent_capability()?;
+        self.guest_agent_capability(vm)?;
         let (mut to, from) = tokio::io::duplex(PIPE);
-        let hypervisor = self.node.config.hypervisor.clone();
+        let hypervisor = self.node.driver(vm).clone();
         let path = PathBuf::from(path);
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.node.spawn(async move {
@@ -206,12 +209,14 @@ impl AgentHandle {
         Ok(futures::stream::iter([Ok(outcome)]).boxed())
     }
 
-    fn serial_capability(&self) -> Result<&dyn Serial> {
-        self.node.config.hypervisor.serial().ok_or_else(|| unsupported("serial lines"))
+    fn serial_capability(&self, vm: &Object<Vm>) -> Result<&dyn Serial> {
+        vm.spec.driver.require(Capability::Logs)?;
+        self.node.driver(vm).serial().ok_or_else(|| unsupported("serial lines"))
     }
 
-    fn guest_agent_capability(&self) -> Result<&dyn GuestAgentCapability> {
-        self.node.config.hypervisor.guest_agent().ok_or_else(|| unsupported("guest agents"))
+    fn guest_agent_capability(&self, vm: &Object<Vm>) -> Result<&dyn GuestAgentCapability> {
+        vm.spec.driver.require(Capability::Exec)?;
+        self.node.driver(vm).guest_agent().ok_or_else(|| unsupported("guest agents"))
     }
 }
 

@@ -53,7 +53,7 @@ async fn apply_affinities(
     let vms = node_vms(node, state);
     let pinned_cpus = pinned(node, &vms);
     let mut applied = HashMap::new();
-    for vm in vms.iter().filter(|vm| is_placed_on(node, vm)) {
+    for vm in vms.iter().filter(|vm| vm.spec.driver.is_qemu() && is_placed_on(node, vm)) {
         let runtime = vm.status.runtime.as_ref().filter(|runtime| runtime.started.is_some());
         let Some(handle) = runtime.and_then(observe::handle) else { continue };
         let desired = (handle, cpu_affinity(&node.config.host.cells, vm, &pinned_cpus));

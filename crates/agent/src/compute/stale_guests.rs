@@ -14,7 +14,7 @@ pub(crate) async fn kill_stale_guests(node: &Node) {
         Ok(guests) => {
             for guest in guests {
                 tracing::warn!(uid = %guest.uid, epoch = guest.epoch, "killing a stale guest");
-                if let Err(error) = node.config.hypervisor.destroy(&guest).await {
+                if let Err(error) = node.drivers.of_handle(&guest).destroy(&guest).await {
                     tracing::error!(uid = %guest.uid, %error, "cannot kill the guest");
                 }
             }
@@ -24,7 +24,13 @@ pub(crate) async fn kill_stale_guests(node: &Node) {
 
 /// Live guests whose VMs are now placed on another node.
 async fn unassigned_guests(node: &Node, state: &Snapshot) -> Result<Vec<Handle>> {
-    let mut guests = node.config.hypervisor.guests().await?;
+    let mut guests = Vec::new();
+    // Only guests that can be fenced fail over; the failure of another driver must not hide them.
+    for driver in node.drivers.enabled() {
+        if driver.fencing().is_some() {
+            guests.extend(driver.guests().await?);
+        }
+    }
     let own = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
     guests.retain(|guest| own.iter().all(|vm| vm.meta.uid != guest.uid));
     if guests.is_empty() {

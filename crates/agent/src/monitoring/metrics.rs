@@ -207,15 +207,14 @@ pub(crate) async fn run(node: Arc<Node>) {
 async fn measure(node: &Node) {
     let metrics = &node.metrics;
     metrics.record_host(node.config.load.totals(), Instant::now(), node.now());
-    if let Some(capability) = node.config.hypervisor.metrics() {
-        let sample_guest = async |handle: Handle| match capability.totals(&handle).await {
+    let sample_guest = async |handle: Handle| {
+        let Some(capability) = node.drivers.of_handle(&handle).metrics() else { return };
+        match capability.totals(&handle).await {
             Ok(totals) => metrics.record_guest(&handle, totals, Instant::now(), node.now()),
             Err(error) => tracing::debug!(uid = %handle.uid, %error, "cannot sample guest metrics"),
-        };
-        futures::stream::iter(metrics.guests())
-            .for_each_concurrent(CONCURRENCY, sample_guest)
-            .await;
-    }
+        }
+    };
+    futures::stream::iter(metrics.guests()).for_each_concurrent(CONCURRENCY, sample_guest).await;
     metrics.forget_before(node.now());
 }
 
@@ -256,6 +255,7 @@ mod tests {
             pid,
             start_ticks: 1,
             boot_id: "b".to_owned(),
+            id: String::new(),
         }
     }
 

@@ -112,7 +112,7 @@ fn check_ready(volume: &Object<Volume>) -> Result<()> {
 /// Checks that no guest can write to the volume.
 async fn check_unused(node: &Node, volume: &Object<Volume>) -> Result<()> {
     let Some(attachment) = &volume.status.attachment else { return Ok(()) };
-    match node.config.hypervisor.find(attachment.vm_uid).await? {
+    match node.drivers.find(attachment.vm_uid).await? {
         None => Ok(()),
         Some(_) => Err(running(attachment.vm.as_str())),
     }

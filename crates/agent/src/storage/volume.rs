@@ -262,9 +262,8 @@ async fn resize_and_limit(
     let volume = object::by_key::<Volume>(&state, slot.object_key().as_str())?;
     let volume = volume.filter(|volume| volume.meta.uid == uid);
     let volume = volume.ok_or_else(|| Error::conflict("the volume is gone"))?;
-    let hypervisor = &node.config.hypervisor;
     let guest = match &volume.status.attachment {
-        Some(attachment) => hypervisor.find(attachment.vm_uid).await?,
+        Some(attachment) => node.drivers.find(attachment.vm_uid).await?,
         None => None,
     };
     if volume.status.data.as_ref().is_some_and(|data| data.is_short_of(volume.spec.size)) {
@@ -285,7 +284,7 @@ async fn grow(
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     let (uid, format, size) = (volume.meta.uid, volume.spec.format, volume.spec.size);
     if let Some(handle) = guest {
-        let Some(resize) = node.config.hypervisor.online_resize() else {
+        let Some(resize) = node.drivers.of_handle(handle).online_resize() else {
             return Err(Error::unsupported("this node's driver cannot grow a disk in use")
                 .hint("stop the VM; the disk is resized then"));
         };
@@ -306,7 +305,7 @@ async fn limit(
 ) -> Result<()> {
     let Some(handle) = guest else { return Ok(()) };
     let limits = volume.spec.limits.unwrap_or_default();
-    let Some(hotplug) = node.config.hypervisor.hotplug() else {
+    let Some(hotplug) = node.drivers.of_handle(handle).hotplug() else {
         return match volume.spec.limits {
             None => Ok(()),
             Some(_) => Err(Error::unsupported("this node's driver cannot limit a disk")),

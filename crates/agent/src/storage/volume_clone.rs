@@ -97,7 +97,7 @@ fn source_of(
 /// guest is still shutting down, or was just starting.
 async fn is_in_use(node: &Node, source: &Object<Volume>) -> Result<bool> {
     match &source.status.attachment {
-        Some(attachment) => Ok(node.config.hypervisor.find(attachment.vm_uid).await?.is_some()),
+        Some(attachment) => Ok(node.drivers.find(attachment.vm_uid).await?.is_some()),
         None => Ok(false),
     }
 }

@@ -54,9 +54,9 @@ impl Resource for Template {
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         let mut txn = Txn::new();
-        let stored = old.spec.vm.cloud_init.as_ref().and_then(|it| it.password.clone());
-        if let Some(cloud_init) = &mut new.spec.vm.cloud_init {
-            cloud_init.password = request.secret(PASSWORD, cloud_init.password.take(), stored)?;
+        let stored = old.spec.vm.password().cloned();
+        if let Some(password) = new.spec.vm.password_mut() {
+            *password = request.secret(PASSWORD, password.take(), stored)?;
         }
         if old.spec == new.spec {
             request.put_changed(&mut txn, old, &new, None)?;
@@ -163,8 +163,8 @@ fn add_version(
     let mut copy = None;
     if is_new_source {
         copy = source::copy_vm(request, txn, &name, version, spec)?;
-    } else if let (None, Some(cloud_init)) = (old, &mut spec.vm.cloud_init) {
-        cloud_init.password = request.secret(PASSWORD, cloud_init.password.take(), None)?;
+    } else if let (None, Some(password)) = (old, spec.vm.password_mut()) {
+        *password = request.secret(PASSWORD, password.take(), None)?;
     }
     spec.vm.run = Run::Running;
     let mut rows = network_rows(request.state, &project, spec)?;
@@ -196,7 +196,8 @@ fn check(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
     if spec.labels.contains_key(LABEL) {
         return Err(Error::invalid("spec.labels", format!("the label {LABEL} is reserved")));
     }
-    if spec.vm.image.is_none() && spec.vm.disks.is_empty() && spec.vm.cdroms.is_empty() {
+    let has_image = spec.vm.image.is_some() || spec.vm.container.is_some();
+    if !has_image && spec.vm.disks.is_empty() && spec.vm.cdroms.is_empty() {
         return Err(Error::invalid("spec.vm.image", "the template has nothing to boot from")
             .hint("copy a VM with --from, or name an image"));
     }
@@ -213,7 +214,7 @@ fn check(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
 
 /// The part of the cloud-init settings that is encrypted already.
 pub(super) fn secrets(spec: &TemplateSpec) -> CloudInit {
-    let password = spec.vm.cloud_init.as_ref().and_then(|settings| settings.password.clone());
+    let password = spec.vm.password().cloned();
     CloudInit { password, ..CloudInit::default() }
 }
 

@@ -1,6 +1,7 @@
 //! Snapshots of a VM's disks. The VM's node creates and deletes them, and they are deleted with the
 //! VM.
 
+use novacron_model::compute::driver::Capability;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::snapshot::{SnapshotSpec, SnapshotStatus};
 use novacron_model::task::Action;
@@ -103,6 +104,7 @@ fn parent(state: &StateSnapshot, vm: &Object<Vm>) -> Option<String> {
 
 /// The VM must have a node whose driver can take snapshots.
 fn check_snapshot_support(state: &StateSnapshot, vm: &Object<Vm>) -> Result<()> {
+    vm.spec.driver.require(Capability::Snapshots)?;
     let name = vm.name();
     let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
     let Some(node) = node else {

@@ -175,6 +175,34 @@ pub trait Hotplug: Send + Sync {
     async fn set_nics(&self, handle: &Handle, machine: &Machine, keep: usize) -> Result<()>;
 }
 
+/// The `live_resize` capability.
+#[async_trait]
+pub trait LiveResize: Send + Sync {
+    /// Gives a live guest this size. Idempotent. `Unsupported` means that the change cannot take
+    /// effect before the next start.
+    async fn resize(&self, handle: &Handle, cpus: u32, memory: Bytes) -> Result<()>;
+}
+
+/// The `port_forwards` capability.
+#[async_trait]
+pub trait PortForwards: Send + Sync {
+    /// Like [`Hotplug::change_forwards`].
+    async fn change_forwards(
+        &self,
+        handle: &Handle,
+        nic: usize,
+        to_remove: &[Forward],
+        to_add: &[Forward],
+    ) -> Result<()>;
+}
+
+/// How the fencing watchdogs stop a guest without the daemon's help.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fencing {
+    /// They kill the process that the guest's handle names.
+    KillProcess,
+}
+
 /// The metrics capability, reported as `figures`: resource usage of guests.
 #[async_trait]
 pub trait Metrics: Send + Sync {

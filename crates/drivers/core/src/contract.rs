@@ -5,6 +5,7 @@
 mod affinity;
 mod bridges;
 mod devices;
+mod groups;
 mod migration;
 mod post_copy;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{BoxStream, StreamExt};
+use novacron_model::compute::driver::{Capability, Driver};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Code};
@@ -57,94 +59,59 @@ pub trait Fixture: Send + Sync {
     fn kill(&self, handle: &Handle);
 
     /// Creates or removes a bridge on the host. Called before the first driver is created.
-    async fn set_bridge(&self, name: &str, exists: bool);
+    async fn set_bridge(&self, _name: &str, _exists: bool) {
+        panic!("the bridge cases need `set_bridge`")
+    }
 
     /// Another host with access to the same disks.
-    fn other_host(&self) -> Box<dyn Fixture>;
+    fn other_host(&self) -> Box<dyn Fixture> {
+        panic!("the migration cases need `other_host`")
+    }
 
     /// Returns an empty disk on this host that otherwise matches `drive`. Calling it again empties
     /// and returns the same disk.
-    fn empty_disk(&self, drive: &Drive) -> Drive;
-}
-
-/// Generates a test for every property. The expression creates a fixture.
-#[macro_export]
-macro_rules! hypervisor_contract {
-    ($fixture:expr) => {
-        $crate::hypervisor_contract! {
-            @each $fixture;
-            capability_names_match_accessors
-            ensure_is_idempotent
-            new_driver_adopts_running_guest
-            a_guest_is_found_without_its_handle
-            another_epoch_is_refused
-            guest_can_start_paused
-            pause_and_resume_are_idempotent
-            a_reset_boots_again_in_the_same_process
-            the_power_button_shuts_the_guest_down
-            destroy_leaves_no_process
-            killed_process_is_detected_and_reported
-            serial_output_reaches_every_client
-            the_serial_history_outlives_the_guest
-            vnc_sends_rfb_handshake
-            forget_rejects_live_guest
-            operations_on_absent_guest_fail
-            snapshots_are_idempotent_by_tag
-            raw_disks_hold_no_snapshots
-            disk_resizes_online
-            guest_is_always_thawed_after_freeze
-            counters_rise_while_a_guest_runs
-            missing_bridge_error_names_the_bridge
-            nic_reattaches_to_recreated_bridge
-            an_adopted_guest_keeps_its_nics
-            vcpu_threads_are_pinned
-            guest_boots_with_each_numa_policy
-            disk_is_hotplugged
-            rejected_hotplug_leaves_guest_unchanged
-            cdrom_medium_changes_online
-            port_forwards_change_online
-            guest_starts_only_with_supported_cpu_model
-            migrated_guest_resumes_on_target
-            guest_migrates_again_after_rollback
-            storage_migration_copies_disk
-            post_copy_recovers_from_broken_stream
-            source_never_resumes_after_post_copy
-        }
-    };
-    (@each $fixture:expr; $($property:ident)*) => {
-        $(
-            #[tokio::test]
-            async fn $property() {
-                $crate::contract::$property(&$fixture).await;
-            }
-        )*
-    };
+    fn empty_disk(&self, _drive: &Drive) -> Drive {
+        panic!("the hotplug and migration cases need `empty_disk`")
+    }
 }
 
 pub async fn capability_names_match_accessors(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
-    let offered = [
-        ("control", driver.control().is_some()),
-        ("serial", driver.serial().is_some()),
-        ("screen", driver.screen().is_some()),
-        ("guest_agent", driver.guest_agent().is_some()),
-        ("snapshots", driver.snapshots().is_some()),
-        ("growth", driver.online_resize().is_some()),
-        ("hotplug", driver.hotplug().is_some()),
-        ("freeze", driver.freeze().is_some()),
-        ("figures", driver.metrics().is_some()),
-        ("migration", driver.migration().is_some()),
-        ("post_copy", driver.post_copy().is_some()),
-        ("bridges", driver.bridges().is_some()),
-        ("affinity", driver.affinity().is_some()),
-        ("backups", driver.backups().is_some()),
-    ];
     let capabilities = driver.capabilities();
-    for (name, present) in offered {
-        assert_eq!(capabilities.optional.contains(&name), present, "{name}");
+    let mut names = [capabilities.optional.clone(), crate::optional_capabilities(&*driver)];
+    for list in &mut names {
+        list.sort_unstable();
     }
-    assert_eq!(capabilities.optional.len(), offered.iter().filter(|(_, present)| *present).count());
+    assert_eq!(names[0], names[1]);
     assert!(!capabilities.version.is_empty() && capabilities.max_cpus > 0, "{capabilities:?}");
+    let kind = Driver::of_name(capabilities.driver).expect("the driver has a known name");
+    // Admission lets these requests through, so the driver must serve them.
+    for (capability, is_served) in [
+        (Capability::Pause, driver.control().is_some()),
+        (Capability::Logs, driver.serial().is_some()),
+        (Capability::Screen, driver.screen().is_some()),
+        (Capability::Exec, driver.guest_agent().is_some()),
+        (Capability::Metrics, driver.metrics().is_some()),
+        (Capability::LiveResize, driver.live_resize().is_some() || driver.hotplug().is_some()),
+        (Capability::Failover, driver.fencing().is_some()),
+    ] {
+        assert!(is_served || !kind.supports(capability), "{capability:?}");
+    }
+}
+
+pub async fn a_live_guest_is_resized(fixture: &dyn Fixture) {
+    let driver = fixture.driver().await;
+    let machine = fixture.machine();
+    let handle = start(&*driver, &machine).await;
+    let resize = driver.live_resize().expect("the live resize capability");
+    let larger = (machine.cpus + 1, Bytes(machine.memory.0 * 2));
+    for (cpus, memory) in [larger, larger, (machine.cpus, machine.memory)] {
+        resize.resize(&handle, cpus, memory).await.expect("resize");
+        assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
+    }
+    cleanup(&*driver, &handle).await;
+    let refused = resize.resize(&handle, larger.0, larger.1).await.expect_err("no guest");
+    assert_eq!(refused.code, Code::Conflict, "{refused}");
 }
 
 pub async fn ensure_is_idempotent(fixture: &dyn Fixture) {
@@ -169,9 +136,11 @@ pub async fn new_driver_adopts_running_guest(fixture: &dyn Fixture) {
     let handle: Handle = serde_json::from_str(&stored).expect("a handle deserializes");
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
     assert_eq!(start(&*driver, &machine).await, handle);
-    let mut events = driver.events();
-    control(&*driver).pause(&handle).await.expect("an adopted guest can be paused");
-    wait_for_event(&mut events, machine.uid, "STOP").await;
+    if let Some(control) = driver.control() {
+        let mut events = driver.events();
+        control.pause(&handle).await.expect("an adopted guest can be paused");
+        wait_for_event(&mut events, machine.uid, "STOP").await;
+    }
     cleanup(&*driver, &handle).await;
 }
 
@@ -256,15 +225,19 @@ pub async fn the_power_button_shuts_the_guest_down(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let mut events = driver.events();
     let handle = start(&*driver, &machine).await;
-    wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
+    if driver.serial().is_some() {
+        wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
+    }
     driver.stop(&handle, Stop::PowerButton).await.expect("power button");
     wait_for_event(&mut events, machine.uid, "SHUTDOWN").await;
+    // An absent guest would count as crashed.
     let observed = wait_for_phase(&*driver, &handle, Phase::ShutDown).await;
     assert!(observed.reason.is_some());
     // Not a user's pause: it cannot be resumed.
-    let refused =
-        control(&*driver).resume(&handle).await.expect_err("resumed a guest that is shut down");
-    assert_eq!(refused.code, Code::Conflict, "{refused}");
+    if let Some(control) = driver.control() {
+        let refused = control.resume(&handle).await.expect_err("resumed a guest that is off");
+        assert_eq!(refused.code, Code::Conflict, "{refused}");
+    }
     cleanup(&*driver, &handle).await;
 }
 
@@ -294,8 +267,11 @@ pub async fn killed_process_is_detected_and_reported(fixture: &dyn Fixture) {
     fixture.kill(&handle);
     wait_for_event(&mut events, machine.uid, "EXITED").await;
     let observed = observe(&*driver, &handle).await;
-    assert_eq!(observed.phase, Phase::Absent);
+    assert!(matches!(observed.phase, Phase::Absent | Phase::Crashed), "{observed:?}");
     assert!(observed.reason.is_some_and(|reason| reason.contains("killed")));
+    if observed.phase == Phase::Crashed {
+        driver.destroy(&handle).await.expect("destroy");
+    }
     let again = start(&*driver, &machine).await;
     assert_ne!(again, handle);
     cleanup(&*driver, &again).await;
@@ -370,15 +346,20 @@ pub async fn operations_on_absent_guest_fail(fixture: &dyn Fixture) {
         pid: 1,
         start_ticks: 0,
         boot_id: "another".to_owned(),
+        id: String::new(),
     };
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Absent);
     driver.destroy(&handle).await.expect("destroying an absent guest succeeds");
-    let refusals = [
-        control(&*driver).pause(&handle).await.err(),
-        driver.stop(&handle, Stop::PowerButton).await.err(),
-        serial(&*driver).open(&handle).await.err(),
-        driver.screen().expect("the screen capability").open(&handle).await.err(),
-    ];
+    let mut refusals = vec![driver.stop(&handle, Stop::PowerButton).await.err()];
+    if let Some(control) = driver.control() {
+        refusals.push(control.pause(&handle).await.err());
+    }
+    if let Some(serial) = driver.serial() {
+        refusals.push(serial.open(&handle).await.err());
+    }
+    if let Some(screen) = driver.screen() {
+        refusals.push(screen.open(&handle).await.err());
+    }
     for refusal in refusals {
         assert_eq!(refusal.map(|error| error.code), Some(Code::Conflict));
     }
@@ -500,7 +481,8 @@ pub async fn counters_rise_while_a_guest_runs(fixture: &dyn Fixture) {
     assert!(first.memory.is_some_and(|memory| memory.0 > 0), "{first:?}");
     let second = eventually("more CPU time, and disk counters", || async {
         let totals = metrics.totals(&handle).await.expect("totals").expect("the guest is running");
-        (totals.cpu > first.cpu && totals.disk.is_some()).then_some(totals)
+        let has_disks = totals.disk.is_some() || machine.drives.is_empty();
+        (totals.cpu > first.cpu && has_disks).then_some(totals)
     })
     .await;
     // The counters continue across a daemon restart.

@@ -7,6 +7,7 @@
 
 pub mod backup;
 mod capability;
+mod container;
 #[cfg(feature = "contract")]
 pub mod contract;
 mod error;
@@ -14,6 +15,7 @@ pub mod freeze;
 mod guest;
 mod machine;
 pub mod migration;
+mod missing;
 mod passthrough;
 mod streaming;
 
@@ -25,9 +27,11 @@ use novacron_model::compute::vm::{Cpu, Platform};
 use uuid::Uuid;
 
 pub use capability::{
-    Affinity, Agent, Bridges, Control, Duplex, Exec, ExecOutput, FirmwareState, Hotplug, Metrics,
-    NicLink, OnlineResize, PRIVILEGED_PORTS, Screen, Serial, Snapshots,
+    Affinity, Agent, Bridges, Control, Duplex, Exec, ExecOutput, Fencing, FirmwareState, Hotplug,
+    LiveResize, Metrics, NicLink, OnlineResize, PRIVILEGED_PORTS, PortForwards, Screen, Serial,
+    Snapshots,
 };
+pub use container::{Container, ContainerImage, NicAddress, RegistryCredentials};
 pub use error::{
     BRIDGES_NEED_ROOT, agent_unresponsive, disk_locked, no_such_bridge, no_such_device,
     no_such_file, not_running, same_epoch, snapshot_missing, snapshot_of_raw, still_running,
@@ -40,13 +44,14 @@ pub use machine::{
 pub use migration::{
     Migration, MigrationParams, MigrationProgress, Mirror, PostCopy, Streams, TransferState,
 };
+pub use missing::MissingDriver;
 pub use passthrough::Passthrough;
 pub use streaming::StreamingExec;
 
 /// The capabilities of a driver on this host, used for scheduling and for accurate errors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Capabilities {
-    /// `qemu` or `sim`.
+    /// The name of a `Driver`, or `sim`.
     pub driver: &'static str,
     pub version: String,
     /// `kvm`, `tcg` or `sim`.
@@ -69,6 +74,16 @@ pub struct Capabilities {
 #[async_trait]
 pub trait Hypervisor: Send + Sync + 'static {
     fn capabilities(&self) -> &Capabilities;
+
+    /// Whether the node has this driver and reports it. Only [`MissingDriver`] is not enabled.
+    fn is_enabled(&self) -> bool {
+        true
+    }
+
+    /// How a guest is stopped when the node loses its lease. Without it, no guest may fail over.
+    fn fencing(&self) -> Option<Fencing> {
+        None
+    }
 
     /// Starts the machine's process if needed, and returns once it responds. Adopts a live process
     /// with the same uid and epoch in any run state; a process with an older epoch is an error.
@@ -150,6 +165,16 @@ pub trait Hypervisor: Send + Sync + 'static {
         None
     }
 
+    /// Changes of CPUs and memory, for a driver without `hotplug`.
+    fn live_resize(&self) -> Option<&dyn LiveResize> {
+        None
+    }
+
+    /// Changes of port forwards, for a driver without `hotplug`.
+    fn port_forwards(&self) -> Option<&dyn PortForwards> {
+        None
+    }
+
     fn freeze(&self) -> Option<&dyn Freeze> {
         None
     }
@@ -188,4 +213,27 @@ pub trait Hypervisor: Send + Sync + 'static {
     fn affinity(&self) -> Option<&dyn Affinity> {
         None
     }
+}
+
+/// The names of a driver's optional capabilities, as [`Capabilities::optional`] lists them.
+pub fn optional_capabilities(driver: &dyn Hypervisor) -> Vec<&'static str> {
+    let offered = [
+        ("control", driver.control().is_some()),
+        ("serial", driver.serial().is_some()),
+        ("screen", driver.screen().is_some()),
+        ("guest_agent", driver.guest_agent().is_some()),
+        ("snapshots", driver.snapshots().is_some()),
+        ("growth", driver.online_resize().is_some()),
+        ("hotplug", driver.hotplug().is_some()),
+        ("live_resize", driver.live_resize().is_some()),
+        ("port_forwards", driver.port_forwards().is_some()),
+        ("freeze", driver.freeze().is_some()),
+        ("figures", driver.metrics().is_some()),
+        ("migration", driver.migration().is_some()),
+        ("post_copy", driver.post_copy().is_some()),
+        ("bridges", driver.bridges().is_some()),
+        ("affinity", driver.affinity().is_some()),
+        ("backups", driver.backups().is_some()),
+    ];
+    offered.into_iter().filter(|(_, is_present)| *is_present).map(|(name, _)| name).collect()
 }

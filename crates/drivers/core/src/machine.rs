@@ -14,6 +14,8 @@ use novacron_model::storage::volume::{DiskFormat, IoLimits};
 use novacron_model::units::Bytes;
 use uuid::Uuid;
 
+use crate::Container;
+
 /// The fully resolved configuration of a guest. All paths are absolute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
@@ -43,6 +45,8 @@ pub struct Machine {
     pub cdroms: Vec<CdromDrive>,
     /// Read-only `cidata` disk.
     pub cidata: Option<PathBuf>,
+    /// What the guest runs, if it is a container.
+    pub container: Option<Container>,
     pub nics: Vec<NicPort>,
     /// Host devices to pass through.
     pub devices: Vec<AssignedDevice>,

@@ -302,6 +302,10 @@ impl QemuHypervisor {
 
 #[async_trait]
 impl Hypervisor for QemuHypervisor {
+    fn fencing(&self) -> Option<novacron_driver::Fencing> {
+        Some(novacron_driver::Fencing::KillProcess)
+    }
+
     fn capabilities(&self) -> &Capabilities {
         &self.capabilities
     }
@@ -663,6 +667,7 @@ fn handle_of(uid: Uuid, epoch: u64, process: &Process) -> Handle {
         pid: process.pid,
         start_ticks: process.start_ticks,
         boot_id: hardware::boot_id(),
+        id: String::new(),
     }
 }
 

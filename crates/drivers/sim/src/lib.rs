@@ -98,6 +98,10 @@ impl SimHypervisor {
 
 #[async_trait]
 impl Hypervisor for SimHypervisor {
+    fn fencing(&self) -> Option<novacron_driver::Fencing> {
+        Some(novacron_driver::Fencing::KillProcess)
+    }
+
     fn capabilities(&self) -> &Capabilities {
         &self.capabilities
     }

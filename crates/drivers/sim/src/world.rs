@@ -399,6 +399,7 @@ impl SimWorld {
             pid: 1000 + state.processes,
             start_ticks: u64::from(state.processes),
             boot_id: state.boot_id(),
+            id: String::new(),
         };
         let mut guest = Guest {
             handle: handle.clone(),

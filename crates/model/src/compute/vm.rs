@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::compute::driver::{Capability, Driver};
 use crate::compute::host_device::{AssignedDevice, DeviceRequest};
 use crate::compute::profile::ProfileSpec;
 use crate::kind::{
@@ -33,6 +34,7 @@ use crate::storage::catalogue::ImageName;
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
 pub mod cloud_init;
+pub mod container;
 pub mod cpu;
 pub mod device;
 pub mod firmware_state;
@@ -47,6 +49,7 @@ pub mod runtime;
 pub mod schedule;
 
 pub use cloud_init::CloudInit;
+pub use container::{ContainerMount, ContainerSpec};
 pub use cpu::{Cpu, CpuModel, KvmCpu};
 pub use device::{Disk, Nic, PortForward, Protocol};
 pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
@@ -92,6 +95,8 @@ impl Kind for Vm {
 
     fn summarize(meta: &Meta, spec: &VmSpec, status: &mut VmStatus) {
         status.pending = hardware::pending(spec, status.runtime.as_ref());
+        status.unsupported =
+            if spec.driver.is_qemu() { Vec::new() } else { spec.driver.unsupported() };
         let user_data = spec.cloud_init.as_ref().and_then(|settings| settings.user_data.as_deref());
         status.warning = user_data.and_then(cloud_init::user_data::header_warning).map(Into::into);
         // Why the VM is unscheduled, or what is wrong with its node.
@@ -168,6 +173,12 @@ const VERBS: &[Verb] = &[
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VmSpec {
+    /// The driver that runs the guest; `qemu` if absent. It cannot be changed.
+    #[serde(default, skip_serializing_if = "Driver::is_qemu")]
+    pub driver: Driver,
+    /// What the guest runs, if the driver is `containerd` or `docker`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<ContainerSpec>,
     #[serde(default)]
     pub run: Run,
     /// Virtual CPUs.
@@ -263,6 +274,8 @@ pub struct VmSpec {
 impl Default for VmSpec {
     fn default() -> Self {
         Self {
+            driver: Driver::default(),
+            container: None,
             run: Run::default(),
             cpus: default_cpus(),
             cpu_model: CpuModel::default(),
@@ -369,6 +382,9 @@ pub struct VmStatus {
     /// Derived: a setting that is valid but will probably have no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// Derived: the capabilities that the VM's driver lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsupported: Vec<Capability>,
     /// The addresses of its ports. Derived when read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,

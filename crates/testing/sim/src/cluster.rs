@@ -97,6 +97,7 @@ impl SimNode {
         AgentConfig {
             node: self.name.clone(),
             hypervisor: Arc::new(SimHypervisor::new(self.world.clone())),
+            other_drivers: Vec::new(),
             pools: Arc::new(self.pools.clone()),
             cidata: Arc::new(NoCidata),
             network: Arc::new(novacron_agent::SimulatedNetworks),

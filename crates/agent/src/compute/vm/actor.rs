@@ -202,7 +202,7 @@ impl Actor {
             |handle: &Handle| placement.is_some_and(|now| now.owns_epoch(handle.epoch));
         let stored = observe::handle(&self.runtime);
         let known = self.started_handle.take().or_else(|| stored.clone().filter(is_current));
-        let process = observe::guest(&self.node, vm.meta.uid, known.clone()).await?;
+        let process = observe::guest(&self.node, vm, known.clone()).await?;
         let (guest, exit_message) = match process {
             ProcessState::Live(guest) => (Some(*guest), None),
             ProcessState::Gone { exit_message } => (None, exit_message),
@@ -219,7 +219,7 @@ impl Actor {
         let key = self.slot.object_key();
         let is_local = self.epoch.is_some();
         let unready = self.unready_disks(state, vm, guest.is_some())?;
-        if is_local {
+        if is_local && vm.spec.driver.is_qemu() {
             let firmware = Firmware { node: &self.node, state, key, vm };
             firmware.sync(guest.as_ref(), &mut self.firmware_due).await?;
         }
@@ -273,6 +273,9 @@ impl Actor {
 
     /// The CPU and the machine type of a guest that starts now.
     fn baseline(&self, state: &Snapshot, vm: &Object<Vm>) -> (Option<Cpu>, Option<Platform>) {
+        if !vm.spec.driver.is_qemu() {
+            return (None, None);
+        }
         let baseline = self.node.baseline.get(self.node.config.hypervisor.capabilities(), state);
         (cpu::for_new_guest(&baseline, vm), baseline.platform.clone())
     }
@@ -354,7 +357,10 @@ impl Actor {
         let handle = guest.map(|guest| &guest.handle);
         if let (true, Some(handle), Some(uid)) = (self.probe.set_process(handle), handle, self.uid)
         {
-            let text = format!("the guest is process {}", handle.pid);
+            let text = match handle.process() {
+                Some(pid) => format!("the guest is process {pid}"),
+                None => format!("the guest is {} in {}", handle.id, handle.driver),
+            };
             self.node.vm_logs.write(uid, &text);
         }
         if let Some(uid) = self.uid {
@@ -381,6 +387,7 @@ impl Actor {
             Step::Do(Effect::Hotplug(
                 LiveChange::Attach(_)
                     | LiveChange::Cpus(_)
+                    | LiveChange::Size { .. }
                     | LiveChange::Memory(_)
                     | LiveChange::Nics(_)
                     | LiveChange::HostDevices(_)

@@ -1,7 +1,7 @@
 //! Observes a guest's NICs, and checks whether a bridge on this node is usable.
 
 use novacron_driver::Handle;
-use novacron_driver::{BRIDGES_NEED_ROOT, NicLink, NicPort};
+use novacron_driver::{BRIDGES_NEED_ROOT, Hypervisor, NicLink, NicPort};
 use novacron_model::{Error, Object, Result, Vm};
 use novacron_store::{Key, Snapshot};
 
@@ -11,7 +11,7 @@ use crate::node::Node;
 
 /// Whether NICs can be plugged into a bridge of this node now.
 pub(crate) async fn check(node: &Node, bridge: &str) -> Result<()> {
-    let checked = match node.config.hypervisor.bridges() {
+    let checked = match node.drivers.enabled().into_iter().find_map(Hypervisor::bridges) {
         Some(bridges) => bridges.check(bridge).await,
         None => Err(Error::unsupported(BRIDGES_NEED_ROOT)
             .hint("run the node's server as root, or use a network of kind user")),
@@ -44,10 +44,10 @@ async fn observe_nics(
     let ports = ports(state, key, vm)?;
     let has_tap = |port: &NicPort| port.bridge.is_some() || port.namespace.is_some();
     let uses_bridge = ports.iter().any(has_tap);
-    let plugs = match node.config.hypervisor.bridges() {
+    let plugs = match node.driver(vm).bridges() {
         Some(bridges) if uses_bridge => bridges.nic_links(handle, &ports).await?,
         // An earlier daemon had the privileges for bridges; this one does not.
-        None if uses_bridge => {
+        None if uses_bridge && vm.spec.driver.is_qemu() => {
             let lost = |port: &NicPort| {
                 if has_tap(port) {
                     NicLink::Unavailable(BRIDGES_NEED_ROOT.to_owned())

@@ -101,7 +101,7 @@ pub fn adopt(runtime: &mut Runtime, guest: &Guest, now: Time) {
         hardware.nics.iter_mut().for_each(super::machine::keep_early_ports);
     }
     runtime.handle = handle_value(guest);
-    runtime.pid = Some(guest.handle.pid);
+    runtime.pid = guest.handle.process();
     runtime.epoch = guest.handle.epoch;
     runtime.started = Some(guest.observed.started.unwrap_or(now));
     runtime.retry_at = None;

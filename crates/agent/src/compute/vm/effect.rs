@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
 use novacron_driver::{BRIDGES_NEED_ROOT, Control, NicPort};
-use novacron_driver::{Handle, Machine, Stop};
+use novacron_driver::{Fencing, Handle, Machine, Stop};
 use novacron_model::compute::vm::{Disk, Protocol, Runtime};
 use novacron_model::{Error, Object, Result, Snapshot as VmSnapshot, Vm};
 use novacron_store::{Key, Snapshot, object};
@@ -62,7 +62,7 @@ async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<H
         Effect::Destroy | Effect::AbortPostCopy(_) => destroy(context).await,
         Effect::Pause => control(context)?.pause(live_handle(context)?).await,
         Effect::Resume => resume(context).await,
-        Effect::RegisterWithWatchdog => context.node.leases.guard(live_handle(context)?).await,
+        Effect::RegisterWithWatchdog => register_with_watchdog(context).await,
         Effect::UnregisterFromWatchdog => context.node.leases.release(live_handle(context)?).await,
         Effect::Reset => control(context)?.reset(live_handle(context)?).await,
         Effect::AttachNics => plug(context).await,
@@ -108,8 +108,8 @@ pub(super) fn live_handle(context: EffectContext<'_>) -> Result<&Handle> {
 }
 
 pub(super) fn control(context: EffectContext<'_>) -> Result<&dyn Control> {
-    context.node.config.hypervisor.control().ok_or_else(|| {
-        let driver = context.node.config.hypervisor.capabilities().driver;
+    context.node.driver(context.vm).control().ok_or_else(|| {
+        let driver = context.vm.spec.driver;
         Error::unsupported(format!("driver {driver} cannot pause, resume or reset guests"))
     })
 }
@@ -118,12 +118,12 @@ pub(super) fn control(context: EffectContext<'_>) -> Result<&dyn Control> {
 /// process, so nothing else would unregister it.
 async fn destroy(context: EffectContext<'_>) -> Result<()> {
     let (node, guest) = (context.node, live_handle(context)?);
-    node.config.hypervisor.destroy(guest).await?;
+    node.driver(context.vm).destroy(guest).await?;
     if node.leases.guards(guest) { node.leases.release(guest).await } else { Ok(()) }
 }
 
 async fn press_power_button(context: EffectContext<'_>, how: Stop) -> Result<()> {
-    let hypervisor = &context.node.config.hypervisor;
+    let hypervisor = context.node.driver(context.vm);
     let pressed = hypervisor.stop(live_handle(context)?, how).await;
     if pressed.is_err() && how == Stop::Agent {
         return hypervisor.stop(live_handle(context)?, Stop::PowerButton).await;
@@ -149,21 +149,31 @@ async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
         check_ports(&machine)?;
     }
     claim::record(node, state, key, vm, &vm.spec.disks).await?;
-    context.firmware().seed_from_image().await?;
-    let handle = node.config.hypervisor.ensure(&machine).await?;
+    if vm.spec.driver.is_qemu() {
+        context.firmware().seed_from_image().await?;
+    }
+    let handle = node.driver(vm).ensure(&machine).await?;
     if lease.needed
         && let Err(error) =
             register_and_resume(EffectContext { handle: Some(&handle), ..context }, paused).await
     {
-        node.config.hypervisor.destroy(&handle).await?;
+        node.driver(vm).destroy(&handle).await?;
         return Err(error);
     }
     Ok(handle)
 }
 
+async fn register_with_watchdog(context: EffectContext<'_>) -> Result<()> {
+    let Some(Fencing::KillProcess) = context.node.driver(context.vm).fencing() else {
+        let driver = context.vm.spec.driver;
+        return Err(Error::unsupported(format!("driver {driver} cannot fence its guests")));
+    };
+    context.node.leases.guard(live_handle(context)?).await
+}
+
 /// Registers a guest that was started paused with the fencing watchdogs, then lets it run.
 async fn register_and_resume(context: EffectContext<'_>, paused: bool) -> Result<()> {
-    context.node.leases.guard(live_handle(context)?).await?;
+    register_with_watchdog(context).await?;
     if paused { Ok(()) } else { resume(context).await }
 }
 
@@ -178,7 +188,7 @@ pub(super) async fn resume(context: EffectContext<'_>) -> Result<()> {
 async fn plug(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let nics = bridges::ports(state, key, vm)?;
-    match node.config.hypervisor.bridges() {
+    match node.driver(vm).bridges() {
         Some(bridges) => bridges.attach_nics(live_handle(context)?, &nics).await,
         None => Err(Error::unsupported(BRIDGES_NEED_ROOT)),
     }
@@ -217,7 +227,7 @@ fn port_error(address: IpAddr, port: u16, error: &std::io::Error) -> Error {
 
 async fn clean_up(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
-    node.config.hypervisor.forget(vm.meta.uid).await?;
+    node.driver(vm).forget(vm.meta.uid).await?;
     node.metrics.forget(vm.meta.uid);
     node.config.cidata.remove(vm.meta.uid).await?;
     for work in observe::snapshots(state, key, vm)? {
@@ -232,7 +242,7 @@ async fn clean_up(context: EffectContext<'_>) -> Result<()> {
 async fn restore(context: EffectContext<'_>, name: &str) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
-    let snapshots = node.config.hypervisor.snapshots().ok_or_else(no_snapshots)?;
+    let snapshots = node.driver(vm).snapshots().ok_or_else(no_snapshots)?;
     let covered = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);
     let mut disks = vm.spec.disks.clone();
     // Disks attached after the snapshot stay unchanged.
@@ -282,6 +292,7 @@ mod tests {
             drives: Vec::new(),
             cdroms: Vec::new(),
             cidata: None,
+            container: None,
             nics: vec![NicPort {
                 mac: [2, 0, 0, 0, 0, 1],
                 model: NicModel::Virtio,

@@ -65,7 +65,7 @@ impl GuestAgentProbe {
 
 fn spawn_query(node: &Arc<Node>, handle: Handle) -> oneshot::Receiver<Option<GuestAgent>> {
     let (sender, pending_query) = oneshot::channel();
-    let hypervisor = node.config.hypervisor.clone();
+    let hypervisor = node.drivers.of_handle(&handle).clone();
     node.spawn(async move {
         let Some(agent) = hypervisor.guest_agent() else { return };
         let response = timeout(QUERY_TIMEOUT, agent.info(&handle)).await;

@@ -20,17 +20,18 @@ pub(super) fn volume(context: EffectContext<'_>, change: &LiveChange) -> Option<
 }
 
 pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> Result<()> {
-    let hotplug = context.node.config.hypervisor.hotplug().ok_or_else(unsupported)?;
     let EffectContext { node, state, key, vm, .. } = context;
+    let driver = node.driver(vm);
+    let hotplug = driver.hotplug().ok_or_else(unsupported);
     match change {
-        LiveChange::Attach(disk) => attach(context, hotplug, disk).await,
+        LiveChange::Attach(disk) => attach(context, hotplug?, disk).await,
         LiveChange::Detach(disk) => {
             let source = machine::disk_source(node, state, key, disk).await?;
-            hotplug.detach(live_handle(context)?, &source).await
+            hotplug?.detach(live_handle(context)?, &source).await
         }
         LiveChange::Medium(cdrom) => {
             let drive = machine::cdrom(node, state, key, &vm.spec, cdrom).await?;
-            hotplug.change_medium(live_handle(context)?, &drive).await
+            hotplug?.change_medium(live_handle(context)?, &drive).await
         }
         LiveChange::PortSettings { .. } => Ok(()),
         LiveChange::Ports { nic, ends, begins, .. } => {
@@ -39,16 +40,20 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
                 return Ok(());
             }
             let (ends, begins) = (machine::forwards(ends), machine::forwards(begins));
-            hotplug.change_forwards(live_handle(context)?, *nic, &ends, &begins).await
+            node.drivers.change_forwards(live_handle(context)?, *nic, &ends, &begins).await
+        }
+        LiveChange::Size { cpus, memory } => {
+            let resize = driver.live_resize().ok_or_else(unsupported)?;
+            resize.resize(live_handle(context)?, *cpus, *memory).await
         }
         LiveChange::Cpus(_) => {
-            hotplug.set_cpus(live_handle(context)?, &machine_after(context, change)?).await
+            hotplug?.set_cpus(live_handle(context)?, &machine_after(context, change)?).await
         }
         LiveChange::Memory(_) => {
-            hotplug.set_memory(live_handle(context)?, &machine_after(context, change)?).await
+            hotplug?.set_memory(live_handle(context)?, &machine_after(context, change)?).await
         }
         LiveChange::HostDevices(_) => {
-            let passthrough = node.config.hypervisor.passthrough().ok_or_else(unsupported)?;
+            let passthrough = driver.passthrough().ok_or_else(unsupported)?;
             let devices = machine_after(context, change)?.devices;
             passthrough.set_devices(live_handle(context)?, &devices).await
         }
@@ -56,7 +61,7 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             let before = context.runtime.hardware.as_ref().map_or(0, |it| it.nics.len());
             let machine = machine_after(context, change)?;
             crate::network::data_path::prepare(node, vm, &machine).await?;
-            hotplug.set_nics(live_handle(context)?, &machine, before.min(nics.len())).await
+            hotplug?.set_nics(live_handle(context)?, &machine, before.min(nics.len())).await
         }
     }
 }

@@ -139,6 +139,7 @@ pub(super) fn without_storage(
         drives: Vec::new(),
         cdroms: Vec::new(),
         cidata: None,
+        container: None,
         nics: nics(state, key, vm, vm.spec.nics.as_deref().unwrap_or_default())?,
         preset: vm.spec.preset,
         firmware: vm.spec.firmware,

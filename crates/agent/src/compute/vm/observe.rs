@@ -5,7 +5,6 @@ use novacron_model::compute::vm::Runtime;
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::{Object, Result, Snapshot as VmSnapshot, Vm, key};
 use novacron_store::{Key, Snapshot, object};
-use uuid::Uuid;
 
 use super::view::{Guest, SnapshotWork};
 use crate::node::{Node, project_of};
@@ -18,17 +17,22 @@ pub(super) enum ProcessState {
 
 /// Finds the process by the known handle, then by uid: the daemon may have died between starting a
 /// guest and storing its handle.
-pub(super) async fn guest(node: &Node, uid: Uuid, known: Option<Handle>) -> Result<ProcessState> {
+pub(super) async fn guest(
+    node: &Node,
+    vm: &Object<Vm>,
+    known: Option<Handle>,
+) -> Result<ProcessState> {
+    let (driver, uid) = (node.driver(vm), vm.meta.uid);
     let mut exit_message = None;
     if let Some(handle) = known.filter(|handle| handle.uid == uid) {
-        let observed = node.config.hypervisor.observe(&handle).await?;
+        let observed = driver.observe(&handle).await?;
         if observed.phase != Phase::Absent {
             return Ok(ProcessState::Live(Box::new(Guest { handle, observed })));
         }
         exit_message = observed.reason;
     }
-    if let Some(handle) = node.config.hypervisor.find(uid).await? {
-        let observed = node.config.hypervisor.observe(&handle).await?;
+    if let Some(handle) = driver.find(uid).await? {
+        let observed = driver.observe(&handle).await?;
         if observed.phase != Phase::Absent {
             return Ok(ProcessState::Live(Box::new(Guest { handle, observed })));
         }

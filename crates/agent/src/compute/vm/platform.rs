@@ -31,7 +31,9 @@ pub(super) fn for_incoming(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Op
 pub(super) async fn record(node: &Node, guest: &Guest, runtime: &mut Runtime) -> bool {
     let responds = matches!(guest.observed.phase, Phase::Running | Phase::Paused);
     let Some(hardware) = runtime.hardware.as_mut().filter(|_| responds) else { return false };
-    let Ok(platform) = node.config.hypervisor.platform(&guest.handle).await else { return false };
+    let Ok(platform) = node.drivers.of_handle(&guest.handle).platform(&guest.handle).await else {
+        return false;
+    };
     if platform.is_some() {
         hardware.platform = platform;
     }

@@ -69,7 +69,7 @@ async fn drives(context: EffectContext<'_>) -> Result<Vec<Drive>> {
 }
 
 fn snapshots(context: EffectContext<'_>) -> Result<&dyn Snapshots> {
-    context.node.config.hypervisor.snapshots().ok_or_else(no_snapshots)
+    context.node.driver(context.vm).snapshots().ok_or_else(no_snapshots)
 }
 
 async fn delete(context: EffectContext<'_>, tag: Uuid) -> Result<()> {
@@ -102,7 +102,7 @@ async fn take_live(
     // A snapshot left by a crashed daemon may not have the consistency that this one reports.
     snapshots.delete(Some(handle), drives, tag).await?;
     let take = snapshots.take(Some(handle), drives, tag);
-    let (taken, consistent) = while_frozen(&*context.node.config.hypervisor, handle, take).await;
+    let (taken, consistent) = while_frozen(&**context.node.driver(context.vm), handle, take).await;
     taken?;
     if let Err(error) = &consistent {
         context.node.progress.write(tag, format!("not frozen: {error}"));

@@ -128,6 +128,7 @@ fn handle(epoch: u64) -> Handle {
         pid: 42,
         start_ticks: 9,
         boot_id: "boot-1".into(),
+        id: String::new(),
     }
 }
 

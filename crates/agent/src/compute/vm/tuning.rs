@@ -18,7 +18,7 @@ pub(super) async fn record(
     runtime: &mut Runtime,
 ) -> bool {
     let Some(tuning) = runtime.hardware.as_ref().and_then(|it| it.tuning) else { return true };
-    let Ok(mut states) = node.config.hypervisor.tuning(&guest.handle).await else { return false };
+    let Ok(mut states) = node.driver(vm).tuning(&guest.handle).await else { return false };
     if tuning.pinned || vm.spec.pinned {
         let reason = (!vm.spec.pinned).then_some(OVERRIDDEN);
         states.push(TuningState::new("pinned", "pinned CPUs", reason));

@@ -305,6 +305,9 @@ impl fmt::Display for Effect {
                 write!(f, "change settings of NIC {nic}")
             }
             Self::Hotplug(LiveChange::Cpus(cpus)) => write!(f, "change to {cpus} CPUs"),
+            Self::Hotplug(LiveChange::Size { cpus, memory }) => {
+                write!(f, "change to {cpus} CPUs and {memory}")
+            }
             Self::Hotplug(LiveChange::Memory(dimms)) => {
                 write!(f, "change to {} memory modules", dimms.len())
             }

@@ -17,9 +17,13 @@ use crate::node::Node;
 const SERIAL_LENGTH: usize = 20;
 
 pub(super) async fn write_all(node: &Node, out: &mut Scrape) {
-    let Some(capability) = node.config.hypervisor.metrics() else { return };
-    let measured: HashMap<_, _> =
-        capability.details(&node.metrics.guests()).await.into_iter().collect();
+    let mut measured = HashMap::new();
+    for driver in node.drivers.enabled() {
+        let Some(capability) = driver.metrics() else { continue };
+        let mut guests = node.metrics.guests();
+        guests.retain(|guest| guest.driver == driver.capabilities().driver);
+        measured.extend(capability.details(&guests).await);
+    }
     let state = node.store.snapshot();
     for vm in object::indexed::<Vm>(&state, key::NODE_INDEX, node.name()) {
         // During a migration both nodes have a process; only the VM's own node reports it.

@@ -134,13 +134,11 @@ async fn change(node: &Node, handle: &Handle, forward: &TargetForward, add: bool
     if node.config.host.simulated {
         return Ok(());
     }
-    let unsupported = || Error::unsupported("this node's driver cannot forward ports");
-    let hotplug = node.config.hypervisor.hotplug().ok_or_else(unsupported)?;
     let TargetForward { guest, host, .. } = *forward;
     let (address, protocol) = (host.ip(), guest.protocol);
     let rule = [Forward { address, host: host.port(), guest: guest.port, protocol }];
     let (to_remove, to_add) = rule.split_at(usize::from(!add));
-    hotplug.change_forwards(handle, guest.nic, to_remove, to_add).await
+    node.drivers.change_forwards(handle, guest.nic, to_remove, to_add).await
 }
 
 /// The IPv4 address at which other nodes reach this one.

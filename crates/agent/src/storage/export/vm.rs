@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use novacron_driver::Boot;
+use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{Cdrom, Disk, Nic, VmSpec};
 use novacron_model::storage::image::{ImageDisk, ImageMachine, VmCopy};
 use novacron_model::storage::volume::DiskFormat;
@@ -47,6 +48,7 @@ async fn export_bundle(
     snapshot: Option<&str>,
     with_identity: bool,
 ) -> Result<Content> {
+    vm.spec.driver.require(Capability::Export)?;
     let state = node.store.snapshot();
     let key = object_key_of(&state, vm)?;
     let volumes = machine::volumes(&state, &key, &vm.spec.disks)?;
@@ -85,8 +87,7 @@ impl ExportContext<'_> {
             return Err(Error::conflict(message).hint("export it again"));
         }
         let snapshot = snapshot.map(|name| self.snapshot(name)).transpose()?;
-        if snapshot.is_none() && self.node.config.hypervisor.find(self.vm.meta.uid).await?.is_some()
-        {
+        if snapshot.is_none() && self.node.drivers.find(self.vm.meta.uid).await?.is_some() {
             return Err(running(self.vm.name()));
         }
         let tag = snapshot.as_ref().map(|snapshot| snapshot.meta.uid);

@@ -173,6 +173,7 @@ fn is_resizing(vm: &Object<Vm>) -> bool {
         matches!(
             change,
             LiveChange::Cpus(_)
+                | LiveChange::Size { .. }
                 | LiveChange::Memory(_)
                 | LiveChange::Nics(_)
                 | LiveChange::HostDevices(_)

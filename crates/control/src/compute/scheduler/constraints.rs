@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::{Firmware, VmNodeSelector, VmSpec};
 use novacron_model::network::NetworkKind;
 use novacron_model::storage::catalogue::ImageName;
@@ -19,6 +20,7 @@ use crate::storage::{storage_placement, unused_volume, volume_copy};
 
 #[derive(Debug, Default)]
 pub(crate) struct PlacementConstraints {
+    pub(super) driver: Driver,
     /// The sources that the VM's volumes are being copied from: (`volume "data"`, its node).
     pub(super) copy_sources: Vec<(String, Name)>,
     /// Volumes in node-local pools.
@@ -116,6 +118,7 @@ pub(crate) fn placement_constraints(
 ) -> Result<PlacementConstraints> {
     let project = object::expect::<Project>(state, None, project_ref.name.as_str())?;
     let mut constraints = PlacementConstraints {
+        driver: vm.spec.driver,
         features: required_features(&vm.spec),
         on: vm.spec.on.clone(),
         devices: crate::compute::vm::devices::needs(state, &vm.spec)?,

@@ -8,6 +8,7 @@
 //! Data cached from earlier states saves work and never changes a result. Tentative placements are
 //! discarded with the next state, which contains them if they were committed.
 
+use novacron_model::compute::driver::Driver;
 use novacron_model::compute::group::GroupTopology;
 use novacron_model::{Object, Vm};
 use novacron_store::Snapshot;
@@ -100,9 +101,9 @@ impl NodeCache {
     }
 
     /// Whether any schedulable node supports this machine feature.
-    pub fn supports(&self, feature: &str) -> bool {
+    pub fn supports(&self, driver: Driver, feature: &str) -> bool {
         self.nodes.iter().any(|candidate| {
-            candidate.unschedulable.is_none() && !filter::machine::lacks(candidate, feature)
+            candidate.unschedulable.is_none() && !filter::machine::lacks(candidate, driver, feature)
         })
     }
 

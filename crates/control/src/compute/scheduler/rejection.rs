@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use novacron_model::compute::driver::Driver;
 use novacron_model::{Bytes, Name};
 
 use crate::compute::capacity::cells::NumaMisfit;
@@ -18,6 +19,7 @@ pub(crate) enum Rejection<'a> {
     /// The node has not returned since the cluster was recovered.
     Awaited,
     NoHypervisor,
+    MissingDriver(Driver),
     /// A dry run assumes that the node is down.
     AssumedDown,
     /// The node lacks this machine feature.
@@ -53,6 +55,7 @@ impl fmt::Display for Rejection<'_> {
             Self::Witness => f.write_str("it is a witness"),
             Self::Awaited => f.write_str("it has not come back since the cluster was recovered"),
             Self::NoHypervisor => f.write_str("it has no hypervisor"),
+            Self::MissingDriver(driver) => write!(f, "it does not have the {driver} driver"),
             Self::AssumedDown => f.write_str("it is down"),
             Self::MissingFeature("tpm") => f.write_str("it has no swtpm, which a TPM needs"),
             Self::MissingFeature("uefi_secure") => {

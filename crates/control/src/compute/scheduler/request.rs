@@ -60,8 +60,11 @@ impl<'a> PlacementRequest<'a> {
             let allocated = Capacity { cpu: placement.cpu, memory: placement.memory };
             Some((placement.node.as_ref()?, allocated))
         });
-        let features =
-            constraints.features.iter().copied().filter(|feature| cache.supports(feature));
+        let features = constraints
+            .features
+            .iter()
+            .copied()
+            .filter(|feature| cache.supports(constraints.driver, feature));
         Self {
             size: ResourceRequest::of(&vm.spec),
             features: features.collect(),

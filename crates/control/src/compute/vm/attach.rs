@@ -8,6 +8,7 @@
 //! A volume that a guest may still have open is *leaving*. No other VM can attach it until its node
 //! reports that the guest has released it or is not running.
 
+use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{Disk, Runtime};
 use novacron_model::request::{AttachRequest, DetachRequest};
 use novacron_model::storage::volume::Attachment;
@@ -36,6 +37,7 @@ pub fn attach(
     vm: &Object<Vm>,
     body: &AttachRequest,
 ) -> Result<Admitted> {
+    vm.spec.driver.require(Capability::AttachVolumes)?;
     check_not_deleting_or_migrating(vm)?;
     let project = request.project_ref()?;
     if let Some(kept) = kept_by_guest(request.state, &project, vm, &body.volume)? {
@@ -157,6 +159,7 @@ pub fn detach(
     vm: &Object<Vm>,
     body: &DetachRequest,
 ) -> Result<Admitted> {
+    vm.spec.driver.require(Capability::AttachVolumes)?;
     check_not_deleting_or_migrating(vm)?;
     let project = request.project_ref()?;
     let volume_key = key::object::<Volume>(Some(project.uid), body.volume.as_str());

@@ -1,6 +1,7 @@
 //! Adds a read-only view of a backup's disk to a VM, so that its guest can copy files from it.
 
 use novacron_model::backup::BackupDisk;
+use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{Disk, DiskBus};
 use novacron_model::task::Action;
 use novacron_model::{Name, Object, Result, Vm, Volume, key};
@@ -24,6 +25,7 @@ pub(crate) fn attach_backup(
     (source, stored): (&RestoreSource<'_>, &BackupDisk),
     name: Option<&Name>,
 ) -> Result<Uuid> {
+    vm.spec.driver.require(Capability::Backups)?;
     check_not_deleting_or_migrating(vm)?;
     let (state, project) = (request.state, request.project_ref()?);
     let (disk_name, default_name) = free_names(state, project.uid, vm);

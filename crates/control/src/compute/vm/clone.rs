@@ -4,6 +4,7 @@
 //! cloud-init detects a first boot. Addresses, forwarded host ports and deletion protection are
 //! not cloned.
 
+use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{Disk, Run, VmSpec, VmStatus};
 use novacron_model::request::{CloneRequest, DraftMeta};
 use novacron_model::storage::volume::{VolumeSource, VolumeSpec, VolumeStatus};
@@ -19,6 +20,7 @@ use crate::task;
 
 /// Creates a clone of this VM under a new name.
 pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
+    vm.spec.driver.require(Capability::Clone)?;
     check_not_deleting(vm)?;
     if body.run == Run::Paused {
         return Err(Error::invalid("run", "a new VM must be running or stopped"));

@@ -1,12 +1,13 @@
 //! Creation of a VM: its volumes, its attachments and its task, all in one transaction.
 
+use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{CloudInit, Nic, Run, VmSpec, VmStatus};
 use novacron_model::request::Draft;
 use novacron_model::task::Action;
 use novacron_model::{Error, Image, Object, Result, Vm, Volume, key};
 use novacron_store::{Txn, object};
 
-use super::{check, disks, ha, hardware, schedule};
+use super::{check, container, disks, driver, ha, hardware, schedule};
 use crate::admission::{Admitted, ProjectRef, Request};
 use crate::events::display_ref;
 use crate::index::{self, row};
@@ -30,27 +31,14 @@ pub(crate) fn create_with_secrets(
     if spec.run == Run::Paused {
         return Err(Error::invalid("spec.run", "a new VM must be running or stopped"));
     }
-    check::round_memory(&mut spec);
-    crate::compute::profile::assign_to_new(request.state, &mut spec)?;
-    check::size(request.state, &spec)?;
-    super::max_size::for_new_vm(request.state, &mut spec)?;
-    // A guest created from an image always gets cloud-init data, at least its host name.
-    if spec.image.is_some() {
-        spec.cloud_init.get_or_insert_default();
-    }
-    if let Some(cloud_init) = &mut spec.cloud_init {
-        check::cloud_init(request, cloud_init, Some(secrets))?;
-    }
+    complete_spec(request, &mut spec, secrets)?;
     let image = resolve_image(request, &mut txn, &project, &mut spec)?;
     if let Some(image) = &image {
         volume::refuse_iso(image, "spec.image")?;
-        super::guest_agent::apply_default(
-            request.state,
-            image,
-            spec.cloud_init.get_or_insert_default(),
-        );
+        if let Some(cloud_init) = &mut spec.cloud_init {
+            super::guest_agent::apply_default(request.state, image, cloud_init);
+        }
     }
-    spec.nics.get_or_insert_with(|| vec![Nic::default()]);
     let mut rows = hardware::rows(request.state, &mut txn, &project, &mut spec, None)?;
     let image_rows = image.iter().map(|image| row(index::IMAGE, &image.meta.uid));
     let image_rows: Vec<_> = image_rows.filter(|row| !rows.contains(row)).collect();
@@ -76,6 +64,36 @@ pub(crate) fn create_with_secrets(
     }
     let task = task::begin(request, &mut txn, Action::Create, &vm, 0)?;
     Ok(Admitted::task(txn, task))
+}
+
+/// Validates the fields that refer to no other object, and fills in the driver's defaults.
+fn complete_spec(request: &Request<'_>, spec: &mut VmSpec, secrets: &CloudInit) -> Result<()> {
+    let driver = spec.driver;
+    driver::check_available(request.state, driver)?;
+    // Only the server marks a volume as the VM's own.
+    spec.disks.iter_mut().filter(|disk| disk.volume.is_some()).for_each(|disk| disk.owned = false);
+    driver::check_spec(spec)?;
+    container::check(request, spec, secrets.password.as_ref())?;
+    check::round_memory(spec);
+    if driver.supports(Capability::Tuning) {
+        crate::compute::profile::assign_to_new(request.state, spec)?;
+    } else {
+        spec.tuning = None;
+    }
+    check::size(request.state, spec)?;
+    if driver.supports(Capability::Hotplug) {
+        super::max_size::for_new_vm(request.state, spec)?;
+    }
+    // A guest created from an image always gets cloud-init data, at least its host name.
+    if spec.image.is_some() && driver.supports(Capability::CloudInit) {
+        spec.cloud_init.get_or_insert_default();
+    }
+    if let Some(cloud_init) = &mut spec.cloud_init {
+        check::cloud_init(request, cloud_init, Some(secrets))?;
+    }
+    let default_nic = driver.supports(Capability::UserNetworks).then(Nic::default);
+    spec.nics.get_or_insert_with(|| default_nic.into_iter().collect());
+    Ok(())
 }
 
 /// Resolves the VM's image, and turns catalogue entries into images.

@@ -37,6 +37,10 @@ pub(super) fn resolve_disks(
     spec: &mut VmSpec,
     image: Option<&Object<Image>>,
 ) -> Result<Disks> {
+    // A container's image is not a disk, and the host mounts its volumes.
+    let is_container = spec.driver.is_container();
+    let image = image.filter(|_| !is_container);
+    let format = if is_container { DiskFormat::Raw } else { DiskFormat::Qcow2 };
     add_root(spec, image)?;
     check_names(&spec.disks)?;
     let mut disks = Disks::default();
@@ -55,7 +59,8 @@ pub(super) fn resolve_disks(
             disk.owned = false;
         } else {
             let image = image.filter(|image| n == 0 || image_disk_for(image, disk).is_some());
-            disks.created.push(new_volume(request, txn, project, vm, disk, &path, image)?);
+            let volume = VolumeSpec { format, ..volume_spec(disk, image)? };
+            disks.created.push(new_volume(request, txn, project, vm, disk, &path, volume)?);
         }
     }
     Ok(disks)
@@ -150,9 +155,8 @@ fn new_volume(
     vm: &str,
     disk: &mut Disk,
     path: &str,
-    image: Option<&Object<Image>>,
+    mut spec: VolumeSpec,
 ) -> Result<NewVolume> {
-    let mut spec = volume_spec(disk, image)?;
     if spec.size == Bytes(0) && spec.image.is_none() {
         let message = format!("disk \"{}\" needs a size", disk.name);
         return Err(Error::invalid(format!("{path}.size"), message));

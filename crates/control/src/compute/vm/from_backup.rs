@@ -5,6 +5,7 @@
 
 use novacron_model::backup::restore::BackupRestoreRequest;
 use novacron_model::backup::{DEFINITION, VmDefinition};
+use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::{Disk, Ha, VmNodeSelector, VmSpec, VmStatus};
 use novacron_model::request::DraftMeta;
 use novacron_model::task::{Action, LogLine};
@@ -208,7 +209,8 @@ fn drop_unavailable_ports(
     spec: &mut VmSpec,
 ) -> Option<String> {
     let nics = spec.nics.as_mut().filter(|nics| nics.iter().any(|nic| !nic.ports.is_empty()))?;
-    let error = ports::resolve_ports(state, &mut Txn::new(), project, nics, None).err()?;
+    let error =
+        ports::resolve_ports(state, &mut Txn::new(), project, Driver::Qemu, nics, None).err()?;
     for nic in nics {
         nic.ports.clear();
     }
@@ -226,7 +228,8 @@ fn drop_unavailable_macs(
     for nic in &mut probe {
         nic.ports.clear();
     }
-    let error = ports::resolve_ports(state, &mut Txn::new(), project, &mut probe, None).err();
+    let error =
+        ports::resolve_ports(state, &mut Txn::new(), project, Driver::Qemu, &mut probe, None).err();
     let error =
         error.filter(|it| it.field.as_ref().is_some_and(|field| field.ends_with("].mac")))?;
     for nic in nics {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use novacron_model::compute::vm::{Hardware, VmSpec};
+use novacron_model::compute::vm::{Hardware, StartedChange, VmSpec};
 use novacron_model::storage::image::ImageKind;
 use novacron_model::{Bytes, Error, Image, Node, Object, Result, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
@@ -95,7 +95,7 @@ pub(super) fn rows(
     }
     rows.extend(super::devices::rows(state, txn, spec)?);
     let nics = spec.nics.get_or_insert_default();
-    for row in ports::resolve_ports(state, txn, project, nics, vm_key)? {
+    for row in ports::resolve_ports(state, txn, project, spec.driver, nics, vm_key)? {
         add_row(&mut rows, row);
     }
     Ok(rows)
@@ -183,7 +183,7 @@ pub(super) fn resolve_hardware(
 /// Whether the guest matches the spec according to `same`, or is not running.
 fn guest_matches(vm: &Object<Vm>, same: impl Fn(&Hardware, &Hardware) -> bool) -> bool {
     let actual = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
-    let actual = actual.filter(|actual| !actual.is_changing());
+    let actual = actual.filter(|actual| !actual.is_changing() && !is_resizing(vm));
     !is_live(vm) || actual.is_some_and(|actual| same(actual, &vm.spec.hardware()))
 }
 
@@ -223,8 +223,16 @@ pub(super) fn running_hardware(vm: &Object<Vm>) -> Option<Hardware> {
 /// The CPUs and memory that the running guest may have, including an unfinished hot-plug.
 pub(super) fn size_in_use(vm: &Object<Vm>) -> Option<(u32, Bytes)> {
     let running = running_hardware(vm)?;
-    let asked = if running.is_changing() { vm.spec.hardware() } else { running.clone() };
+    let is_changing = running.is_changing() || is_resizing(vm);
+    let asked = if is_changing { vm.spec.hardware() } else { running.clone() };
     Some((running.cpus.max(asked.cpus), running.memory.max(asked.memory)))
+}
+
+/// Whether a resize without hot-plug has started and is neither complete nor refused.
+fn is_resizing(vm: &Object<Vm>) -> bool {
+    vm.status.runtime.as_ref().is_some_and(|runtime| {
+        runtime.begun.contains(&StartedChange::Size {}) && runtime.refused.is_empty()
+    })
 }
 
 /// The resources needed for this spec while the current guest is still running.

@@ -3,6 +3,7 @@
 //! A stopped VM moves in a single transaction, unless disks must be copied. Every other VM gets a
 //! [`migration`](crate::compute::migration), which its planner carries on.
 
+use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::migration::{
     DEADLINE, DISKS_PER_SECOND, MAX_DOWNTIME_MS, Migration, MigrationMethod, MigrationMode,
     MigrationStep,
@@ -41,6 +42,7 @@ pub fn migrate(
     vm: &Object<Vm>,
     body: &MigrateRequest,
 ) -> Result<Admitted> {
+    vm.spec.driver.require(Capability::Migration)?;
     super::check_not_deleting_or_migrating(vm)?;
     check_limits(body)?;
     let from = node(vm).ok_or_else(|| refused(vm, "has not been placed on a node yet"))?;

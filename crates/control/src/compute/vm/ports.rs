@@ -1,5 +1,6 @@
 //! Validates NICs: their networks and forwarded host ports.
 
+use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::{Nic, PortForward, Protocol};
 use novacron_model::network::NetworkKind;
 use novacron_model::{Error, Result};
@@ -18,6 +19,7 @@ pub(super) fn resolve_ports(
     state: &Snapshot,
     txn: &mut Txn,
     project: &ProjectRef,
+    driver: Driver,
     nics: &mut [Nic],
     vm_key: Option<&str>,
 ) -> Result<Vec<Row>> {
@@ -33,6 +35,8 @@ pub(super) fn resolve_ports(
         let found =
             reference::network(state, txn, project, &network, &format!("spec.nics[{n}].network"))?;
         nic.network = Some(network);
+        super::driver::check_network(driver, &found)
+            .map_err(|error| error.at(format!("spec.nics[{n}].network")))?;
         crate::network::nic::check(&found, nic, &format!("spec.nics[{n}]"))?;
         add_row(&mut rows, row(index::NETWORK, &found.meta.uid));
         if let Some(address) = nic.mac {

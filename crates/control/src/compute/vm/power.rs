@@ -1,6 +1,7 @@
 //! VM power and restore operations. Each checks the VM's state, increments its generation and
 //! creates a task.
 
+use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{RequestCounters, Run, StopOptions, VmState};
 use novacron_model::request::{RestoreRequest, StopRequest};
 use novacron_model::storage::snapshot::SnapshotState;
@@ -60,6 +61,7 @@ pub fn restart(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -
 
 /// Hard-resets the guest, without a shutdown.
 pub fn reset(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
+    vm.spec.driver.require(Capability::Reset)?;
     check_running(vm, "reset")?;
     let before = &vm.status.orders;
     let orders = RequestCounters { reset: before.reset + 1, ..before.clone() };
@@ -69,6 +71,7 @@ pub fn reset(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
 
 /// Halts the guest's CPUs.
 pub fn pause(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
+    vm.spec.driver.require(Capability::Pause)?;
     check_not_deleting_or_migrating(vm)?;
     if vm.spec.run == Run::Paused {
         return task_only(request, vm, Action::Pause);
@@ -100,6 +103,7 @@ pub fn restore(
     vm: &Object<Vm>,
     body: &RestoreRequest,
 ) -> Result<Admitted> {
+    vm.spec.driver.require(Capability::Snapshots)?;
     check_not_deleting_or_migrating(vm)?;
     let project = request.project_ref()?;
     let name = format!("{}.{}", vm.name(), body.snapshot);

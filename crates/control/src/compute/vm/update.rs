@@ -36,6 +36,9 @@ fn update_spec(
 ) -> Result<Admitted> {
     check_not_deleting_or_migrating(old)?;
     check_immutable(old, &new)?;
+    super::driver::check_spec(&new.spec)?;
+    let stored_password = super::container::reusable_password(&old.spec, &new.spec);
+    super::container::check(request, &mut new.spec, stored_password)?;
     check::round_memory(&mut new.spec);
     hardware::check(&new.spec)?;
     schedule::check(&new.spec)?;
@@ -72,6 +75,9 @@ fn update_spec(
 }
 
 fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
+    if old.spec.driver != new.spec.driver {
+        return Err(immutable_field("spec.driver").hint("create another VM"));
+    }
     if old.spec.image != new.spec.image {
         return Err(immutable_field("spec.image").hint("create another VM"));
     }

@@ -24,7 +24,7 @@ async fn has_drive(driver: &dyn Hypervisor, handle: &Handle, disk: &DiskSource) 
     resize.grow(handle, disk, Bytes(0)).await.expect("the guest responds").is_some()
 }
 
-pub async fn disk_is_hot-plugged(fixture: &dyn Fixture) {
+pub async fn disk_is_hotplugged(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;

@@ -27,6 +27,7 @@ fn machine() -> Machine {
         drives: Vec::new(),
         cdroms: Vec::new(),
         cidata: None,
+        container: None,
         nics: Vec::new(),
         preset: Preset::Linux,
         firmware: Firmware::Bios,

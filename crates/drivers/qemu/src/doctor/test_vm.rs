@@ -104,6 +104,7 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         drives: vec![drive],
         cdroms: Vec::new(),
         cidata: None,
+        container: None,
         nics: vec![NicPort {
             mac,
             model: NicModel::Virtio,

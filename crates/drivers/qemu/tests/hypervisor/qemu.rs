@@ -71,6 +71,7 @@ impl Qemu {
             drives: vec![boot_disk(&pool.join(format!("{uid}.qcow2")))],
             cdroms: Vec::new(),
             cidata: None,
+            container: None,
             nics: Vec::new(),
             preset: Preset::Linux,
             firmware: Firmware::Bios,

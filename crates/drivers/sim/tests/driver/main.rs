@@ -59,6 +59,7 @@ impl Fixture for Sim {
             }],
             cdroms: Vec::new(),
             cidata: None,
+            container: None,
             nics: Vec::new(),
             preset: Preset::Linux,
             firmware: Firmware::Bios,

@@ -10,7 +10,8 @@ use super::cpu::{Cpu, CpuModel};
 use super::device::{Disk, Nic};
 use super::layout::{self, Layout};
 use super::platform::Platform;
-use super::{LiveChange, Runtime, VmSpec, VmState};
+use super::{ContainerSpec, LiveChange, Runtime, VmSpec, VmState};
+use crate::compute::driver::Driver;
 use crate::compute::host_device::DeviceRequest;
 use crate::compute::profile::ProfileSpec;
 use crate::name::Name;
@@ -87,6 +88,11 @@ pub struct Cdrom {
 /// can change meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Hardware {
+    #[serde(default, skip_serializing_if = "Driver::is_qemu")]
+    pub driver: Driver,
+    /// A digest of the container settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<String>,
     pub cpus: u32,
     #[serde(default)]
     pub cpu_model: CpuModel,
@@ -141,6 +147,8 @@ pub struct Pending {
 impl VmSpec {
     pub fn hardware(&self) -> Hardware {
         Hardware {
+            driver: self.driver,
+            container: self.container.as_ref().map(ContainerSpec::digest),
             cpus: self.cpus,
             cpu_model: self.cpu_model,
             cpu: None,
@@ -192,7 +200,10 @@ pub(super) fn pending(spec: &VmSpec, runtime: Option<&Runtime>) -> Vec<Pending> 
     while let Some(change) = converged.live_changes(&wanted).into_iter().find(is_accepted) {
         converged.apply_change(&change);
     }
-    let reason = |device: String| match refused(&device) {
+    let refused_size = |device: &str| {
+        refused(layout::SIZE).filter(|_| [layout::CPUS, layout::MEMORY].contains(&device))
+    };
+    let reason = |device: String| match refused(&device).or_else(|| refused_size(&device)) {
         Some(refused) => Some(refused.error.message.clone()),
         None if device == layout::CPUS => converged.cpus_obstacle(wanted.cpus),
         None if device == layout::MEMORY => converged.memory_obstacle(wanted.memory),
@@ -270,6 +281,9 @@ impl Hardware {
         }
         if (&self.profile, self.tuning) != (&wanted.profile, wanted.tuning) {
             note("profile", profile_change(self.profile.as_ref(), wanted.profile.as_ref()));
+        }
+        if self.container != wanted.container {
+            note("container", "container settings changed".to_owned());
         }
         if self.boot != wanted.boot {
             note("boot", "boot order changed".to_owned());

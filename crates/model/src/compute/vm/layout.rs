@@ -30,6 +30,8 @@ pub const MEMORY: &str = "RAM";
 pub const NICS: &str = "NICs";
 /// The same for host devices.
 pub const HOST_DEVICES: &str = "host devices";
+/// The same for CPUs and memory together, which drivers without hot-plug change in one step.
+pub const SIZE: &str = "CPUs and RAM";
 
 /// Where the hot-pluggable devices of a running guest are.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -108,6 +110,7 @@ impl Layout {
                 }
             }
             LiveChange::Detach(_)
+            | LiveChange::Size { .. }
             | LiveChange::Medium(_)
             | LiveChange::Ports { .. }
             | LiveChange::PortSettings { .. } => {}

@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 use super::device::{Disk, Nic, PortForward};
 use super::hardware::{Cdrom, Hardware};
 use super::layout;
+use crate::compute::driver::Capability;
 use crate::compute::host_device::DeviceRequest;
 use crate::units::Bytes;
 
@@ -39,6 +40,11 @@ pub enum LiveChange {
     Nics(Vec<Nic>),
     /// The new requests for host devices.
     HostDevices(Vec<DeviceRequest>),
+    /// The new size of a guest whose driver resizes it without hot-plug.
+    Size {
+        cpus: u32,
+        memory: Bytes,
+    },
 }
 
 impl LiveChange {
@@ -51,6 +57,7 @@ impl LiveChange {
             Self::Memory(_) => layout::MEMORY.to_owned(),
             Self::Nics(_) => layout::NICS.to_owned(),
             Self::HostDevices(_) => layout::HOST_DEVICES.to_owned(),
+            Self::Size { .. } => layout::SIZE.to_owned(),
             Self::Ports { nic, .. } | Self::PortSettings { nic, .. } => nic_device(*nic),
         }
     }
@@ -66,6 +73,8 @@ pub enum StartedChange {
     Medium(String),
     /// Each of these forwards may or may not exist.
     Ports { nic: usize, ends: Vec<PortForward>, begins: Vec<PortForward> },
+    /// The guest may have its old or its new CPUs and memory.
+    Size {},
 }
 
 impl StartedChange {
@@ -74,6 +83,7 @@ impl StartedChange {
         match self {
             Self::Medium(drive) => drive.clone(),
             Self::Ports { nic, .. } => nic_device(*nic),
+            Self::Size {} => layout::SIZE.to_owned(),
         }
     }
 
@@ -82,6 +92,7 @@ impl StartedChange {
         match change.clone() {
             LiveChange::Medium(cdrom) => Some(Self::Medium(cdrom.name.to_string())),
             LiveChange::Ports { nic, ends, begins, .. } => Some(Self::Ports { nic, ends, begins }),
+            LiveChange::Size { .. } => Some(Self::Size {}),
             _ => None,
         }
     }
@@ -111,6 +122,14 @@ impl Hardware {
         let pairs = self.nics.iter().zip(&wanted.nics).enumerate();
         changes.extend(pairs.filter_map(|(nic, (old, desired))| port_settings(nic, old, desired)));
         changes.extend(self.resize_steps(wanted));
+        let (cpus, memory) = (wanted.cpus, wanted.memory);
+        if !self.driver.supports(Capability::Hotplug) {
+            changes.retain(|it| !matches!(it, LiveChange::Attach(_) | LiveChange::Detach(_)));
+            let differs = (self.cpus, self.memory) != (cpus, memory);
+            if differs && self.driver.supports(Capability::LiveResize) {
+                changes.push(LiveChange::Size { cpus, memory });
+            }
+        }
         changes
     }
 
@@ -131,6 +150,9 @@ impl Hardware {
     /// unchanged.
     fn reconcile_device(&self, begun: &StartedChange, wanted: &Self) -> Option<LiveChange> {
         match begun {
+            StartedChange::Size {} => {
+                Some(LiveChange::Size { cpus: wanted.cpus, memory: wanted.memory })
+            }
             StartedChange::Medium(name) => {
                 let named = |cdrom: &&Cdrom| cdrom.name.as_str() == name;
                 let old = self.cdroms.iter().find(named)?;
@@ -161,6 +183,7 @@ impl Hardware {
         }
         match change {
             LiveChange::Cpus(cpus) => self.cpus = *cpus,
+            LiveChange::Size { cpus, memory } => (self.cpus, self.memory) = (*cpus, *memory),
             LiveChange::Nics(nics) => self.nics.clone_from(nics),
             LiveChange::HostDevices(devices) => self.devices.clone_from(devices),
             LiveChange::Detach(disk) => {
@@ -323,6 +346,16 @@ mod tests {
             let changes = drive("a").live_changes_after(begun.as_slice(), &drive(image));
             assert_eq!(changes, [LiveChange::Medium(drive(image).cdroms.remove(0))]);
         }
+    }
+
+    #[test]
+    fn a_container_is_resized_in_one_step() {
+        let size =
+            |cpus: u32, mib: u64| json!({"driver": "docker", "cpus": cpus, "memory": mib << 20});
+        assert_eq!(devices(size(4, 64), size(1, 100)), [layout::SIZE]);
+        let (guest, memory) = (machine(size(4, 64)), Bytes::mib(64));
+        let undone = guest.live_changes_after(&[StartedChange::Size {}], &guest);
+        assert_eq!(undone, [LiveChange::Size { cpus: 4, memory }]);
     }
 
     #[test]

@@ -78,6 +78,11 @@ pub struct Runtime {
 }
 
 impl Runtime {
+    /// Whether the agent has reported a live guest.
+    pub fn has_guest(&self) -> bool {
+        self.handle.is_some() || self.pid.is_some()
+    }
+
     /// Whether this status is from a previous node, and the current node has not reported yet.
     pub fn is_stale(&self, placement: &Placement) -> bool {
         self.epoch != 0 && self.epoch < placement.epoch && !placement.owns_epoch(self.epoch)

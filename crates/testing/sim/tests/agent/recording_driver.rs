@@ -126,6 +126,10 @@ impl RecordingDriver {
 
 #[async_trait]
 impl Hypervisor for RecordingDriver {
+    fn fencing(&self) -> Option<novacron_driver::Fencing> {
+        self.driver.fencing()
+    }
+
     fn capabilities(&self) -> &Capabilities {
         self.driver.capabilities()
     }

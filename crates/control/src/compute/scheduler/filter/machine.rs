@@ -1,4 +1,6 @@
-//! Filter for optional machine features: firmware and TPM need software installed on the node.
+//! Filter for the driver, and for machine features that need software installed on the node.
+
+use novacron_model::compute::driver::Driver;
 
 use super::{CandidateNode, PlacementRequest, Rejection};
 
@@ -6,12 +8,22 @@ pub(super) fn check<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let missing = request.features.iter().find(|feature| lacks(candidate, feature));
+    let driver = request.constraints.driver;
+    let reports = candidate.node.status.report.as_ref().map_or(&[][..], |it| &it.hypervisors);
+    // A node without any driver is unschedulable already.
+    if !reports.is_empty() && !reports.iter().any(|report| report.serves(driver)) {
+        return Err(Rejection::MissingDriver(driver));
+    }
+    let missing = request.features.iter().find(|feature| lacks(candidate, driver, feature));
     missing.map_or(Ok(()), |feature| Err(Rejection::MissingFeature(feature)))
 }
 
-pub(in crate::compute::scheduler) fn lacks(candidate: &CandidateNode, feature: &str) -> bool {
+pub(in crate::compute::scheduler) fn lacks(
+    candidate: &CandidateNode,
+    driver: Driver,
+    feature: &str,
+) -> bool {
     let report = candidate.node.status.report.as_ref();
     let mut drivers = report.into_iter().flat_map(|report| &report.hypervisors);
-    drivers.all(|driver| driver.lacks.iter().any(|other| other == feature))
+    !drivers.any(|report| report.serves(driver) && report.has(feature))
 }

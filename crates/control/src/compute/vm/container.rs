@@ -1,0 +1,118 @@
+//! Admission of `spec.container`.
+
+use novacron_model::compute::vm::VmSpec;
+use novacron_model::compute::vm::container::{ContainerSpec, ImageReference};
+use novacron_model::{Error, Result, Secret};
+
+use crate::admission::Request;
+
+const ENTRIES_MAX: usize = 256;
+const TEXT_BYTES_MAX: usize = 64 << 10;
+const PATH_BYTES_MAX: usize = 1024;
+/// The container engine mounts these itself.
+const RESERVED: [&str; 4] = ["proc", "sys", "dev", ".novacron"];
+
+/// Normalizes and validates the container settings, and encrypts the password. `{set: true}` keeps
+/// `stored_password`.
+pub(super) fn check(
+    request: &Request<'_>,
+    spec: &mut VmSpec,
+    stored_password: Option<&Secret>,
+) -> Result<()> {
+    let driver = spec.driver;
+    if !driver.is_container() {
+        let message = format!("driver {driver} does not run containers");
+        let error = Error::invalid("spec.container", message).hint("use containerd or docker");
+        return if spec.container.is_some() { Err(error) } else { Ok(()) };
+    }
+    check_disks(spec)?;
+    let container = spec.container.get_or_insert_default();
+    if container.image.is_some() == spec.image.is_some() {
+        let message = "a container needs either an image in a registry or an imported image";
+        return Err(Error::invalid("spec.container.image", message));
+    }
+    if let Some(image) = &mut container.image {
+        let reference = image.parse::<ImageReference>();
+        *image = reference.map_err(|error| error.at("spec.container.image"))?.to_string();
+    }
+    check_strings("spec.container.command", &container.command)?;
+    check_strings("spec.container.env", &container.env)?;
+    if let Some(n) = container.env.iter().position(|pair| pair.find('=').unwrap_or(0) == 0) {
+        let field = format!("spec.container.env[{n}]");
+        return Err(Error::invalid(field, "write an environment variable as NAME=value"));
+    }
+    let (password, stored) = (container.password.take(), stored_password.cloned());
+    container.password = request.secret("spec.container.password", password, stored)?;
+    check_credentials(container)
+}
+
+/// The password that an update may keep: it is never sent to another registry.
+pub(super) fn reusable_password<'a>(old: &'a VmSpec, new: &VmSpec) -> Option<&'a Secret> {
+    let registry = |spec: &VmSpec| {
+        let image = spec.container.as_ref()?.image.as_ref()?;
+        Some(image.parse::<ImageReference>().ok()?.registry)
+    };
+    old.password().filter(|_| registry(old) == registry(new))
+}
+
+fn check_credentials(container: &ContainerSpec) -> Result<()> {
+    let is_valid = |name: &String| {
+        (1..=256).contains(&name.len()) && !name.contains(|c: char| c == ':' || c.is_control())
+    };
+    let message = if container.username.is_some() != container.password.is_some() {
+        "give both a user name and a password for the registry, or neither"
+    } else if !container.username.iter().all(is_valid) {
+        "the registry's user name has 1 to 256 bytes and no colon"
+    } else {
+        return Ok(());
+    };
+    Err(Error::invalid("spec.container.username", message))
+}
+
+fn check_strings(field: &str, strings: &[String]) -> Result<()> {
+    let bytes: usize = strings.iter().map(String::len).sum();
+    if strings.len() > ENTRIES_MAX || bytes > TEXT_BYTES_MAX {
+        let limits = format!("{ENTRIES_MAX} entries and {TEXT_BYTES_MAX} bytes");
+        return Err(Error::invalid(field, format!("{field} has at most {limits}")));
+    }
+    if strings.iter().any(|text| text.contains('\0')) {
+        return Err(Error::invalid(field, format!("{field} contains a NUL character")));
+    }
+    Ok(())
+}
+
+/// The host's kernel mounts the disks, so their content must never come from a user.
+fn check_disks(spec: &VmSpec) -> Result<()> {
+    let mounts = spec.container.as_ref().map_or(&[][..], |container| &container.mounts);
+    for (n, disk) in spec.disks.iter().enumerate() {
+        let message = if disk.image.is_some() {
+            format!("driver {} cannot create disk \"{}\" from an image", spec.driver, disk.name)
+        } else if mounts.iter().filter(|mount| mount.disk == disk.name).count() != 1 {
+            format!("disk \"{}\" needs exactly one entry in spec.container.mounts", disk.name)
+        } else {
+            continue;
+        };
+        return Err(Error::invalid(format!("spec.disks[{n}]"), message));
+    }
+    for (n, mount) in mounts.iter().enumerate() {
+        let message = if spec.disks.iter().all(|disk| disk.name != mount.disk) {
+            format!("the VM has no disk \"{}\"", mount.disk)
+        } else if !is_mount_point(&mount.path) {
+            "a mount point is a plain absolute path outside /proc, /sys and /dev".to_owned()
+        } else if mounts[..n].iter().any(|other| other.path == mount.path) {
+            format!("two disks are mounted at {}", mount.path)
+        } else {
+            continue;
+        };
+        return Err(Error::invalid(format!("spec.container.mounts[{n}]"), message));
+    }
+    Ok(())
+}
+
+fn is_mount_point(path: &str) -> bool {
+    let Some(relative) = path.strip_prefix('/') else { return false };
+    path.len() <= PATH_BYTES_MAX
+        && !path.contains(char::is_control)
+        && relative.split('/').all(|part| !["", ".", ".."].contains(&part))
+        && relative.split('/').next().is_some_and(|first| !RESERVED.contains(&first))
+}

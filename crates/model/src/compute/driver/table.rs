@@ -1,0 +1,72 @@
+//! The capabilities of each driver. Admission, the web console and the reference all use this
+//! table.
+
+use super::{Capability as C, Driver};
+
+const CONTAINERS: &[C] = &[
+    C::Pause,
+    C::Logs,
+    C::Exec,
+    C::Metrics,
+    C::LiveResize,
+    C::Volumes,
+    C::Images,
+    C::UserNetworks,
+    C::ManagedNetworks,
+];
+
+const XEN: &[C] = &[
+    C::Pause,
+    C::Logs,
+    C::Console,
+    C::Metrics,
+    C::LiveResize,
+    C::Volumes,
+    C::AttachVolumes,
+    C::Images,
+    C::CloudInit,
+    C::BridgeNetworks,
+];
+
+const VSPHERE: &[C] =
+    &[C::Pause, C::Reset, C::Metrics, C::LiveResize, C::Snapshots, C::Clone, C::Migration];
+
+const HYPERV: &[C] = &[C::Pause, C::Reset, C::Metrics, C::LiveResize];
+
+pub(super) fn capabilities(driver: Driver) -> &'static [C] {
+    match driver {
+        Driver::Qemu => C::ALL,
+        Driver::Containerd | Driver::Docker => CONTAINERS,
+        Driver::Xen => XEN,
+        Driver::Vsphere => VSPHERE,
+        Driver::Hyperv => HYPERV,
+    }
+}
+
+fn tested_against(driver: Driver) -> &'static str {
+    match driver {
+        Driver::Qemu => "QEMU 7.2 and 10.0",
+
+        Driver::Containerd => "Debian 12's containerd 1.6 with cgroup v1",
+
+        Driver::Docker => "Debian 12's Docker 20.10 with cgroup v1",
+
+        Driver::Xen => "no Xen host yet",
+
+        Driver::Vsphere => "no vCenter or ESXi host yet",
+
+        Driver::Hyperv => "no Hyper-V host yet; the driver is experimental",
+    }
+}
+
+/// The capability table and the test counterparts, as Markdown.
+pub fn markdown() -> String {
+    let row = |first: &str, cells: [&str; 6]| format!("| {first} | {} |\n", cells.join(" | "));
+    let mut text = row("Capability", Driver::ALL.map(Driver::as_str)) + &row("---", ["---"; 6]);
+    for &capability in C::ALL {
+        let cell = |driver: Driver| if driver.supports(capability) { "yes" } else { "-" };
+        text += &row(capability.description(), Driver::ALL.map(cell));
+    }
+    let tested = Driver::ALL.map(|driver| format!("| {driver} | {} |\n", tested_against(driver)));
+    text + "\n| Driver | Tested against |\n| --- | --- |\n" + &tested.concat()
+}

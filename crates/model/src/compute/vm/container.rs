@@ -1,0 +1,78 @@
+//! The settings of a VM whose guest is a container.
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use utoipa::ToSchema;
+
+use super::VmSpec;
+use crate::name::Name;
+use crate::secret::Secret;
+
+mod reference;
+
+pub use reference::ImageReference;
+
+/// What a container runs. Changes take effect at the next start.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ContainerSpec {
+    /// An image in a registry, such as `docker.io/library/nginx:1.27`. Absent if `spec.image` names
+    /// an imported one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_length = 512)]
+    pub image: Option<String>,
+    /// The user name for the registry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub username: Option<String>,
+    /// The password or access token for the registry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<Secret>,
+    /// Replaces the image's command. The image's entry point, if it has one, receives it as its
+    /// arguments.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 256)]
+    pub command: Vec<String>,
+    /// `NAME=value` pairs, added to the image's environment.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 256)]
+    pub env: Vec<String>,
+    /// Where each of the VM's disks is mounted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 16)]
+    pub mounts: Vec<ContainerMount>,
+}
+
+/// The mount point of a disk in a container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ContainerMount {
+    /// The name of an entry of `spec.disks`.
+    pub disk: Name,
+    /// An absolute path in the container.
+    pub path: String,
+}
+
+impl ContainerSpec {
+    /// Identifies the settings that a running container has, without revealing its environment.
+    pub fn digest(&self) -> String {
+        let settings = serde_json::json!([self.image, self.command, self.env, self.mounts]);
+        let hash = Sha256::digest(settings.to_string());
+        format!("{:016x}", hash[..8].iter().fold(0_u64, |id, byte| (id << 8) | u64::from(*byte)))
+    }
+}
+
+impl VmSpec {
+    /// The VM's secret: the password of a container's registry, or else that of cloud-init.
+    pub fn password(&self) -> Option<&Secret> {
+        match &self.container {
+            Some(container) => container.password.as_ref(),
+            None => self.cloud_init.as_ref()?.password.as_ref(),
+        }
+    }
+
+    /// The field that holds [`Self::password`], if the VM has either kind of settings.
+    pub fn password_mut(&mut self) -> Option<&mut Option<Secret>> {
+        match &mut self.container {
+            Some(container) => Some(&mut container.password),
+            None => Some(&mut self.cloud_init.as_mut()?.password),
+        }
+    }
+}
