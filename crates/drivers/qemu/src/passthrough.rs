@@ -55,7 +55,7 @@ impl HostDevices {
     }
 
     /// Returns a VM's devices to the host, except those in `keep`. After a failure the claim stays,
-    /// and the VM's next exit or the next daemon tries again.
+    /// and the VM's next exit, the next claim or the next daemon tries again.
     pub async fn release(&self, vm: Uuid, keep: &[AssignedDevice]) {
         if !self.claims.owners().contains(&vm) {
             return;

@@ -33,12 +33,13 @@ struct Claim {
 pub struct DeviceClaims {
     sysfs: Sysfs,
     dir: PathBuf,
-    changing: Mutex<()>,
+    /// The VMs that use no device and whose release failed. Locked during every change.
+    unreleased: Mutex<BTreeSet<Uuid>>,
 }
 
 impl DeviceClaims {
     pub fn new(sysfs: Sysfs, dir: PathBuf) -> Self {
-        Self { sysfs, dir, changing: Mutex::default() }
+        Self { sysfs, dir, unreleased: Mutex::default() }
     }
 
     pub fn sysfs(&self) -> &Sysfs {
@@ -53,7 +54,8 @@ impl DeviceClaims {
     /// Makes a device usable by a VM's hypervisor, which runs as `user`, and returns its device
     /// node. Idempotent. After an error, [`Self::release`] undoes the steps that were taken.
     pub fn claim(&self, vm: Uuid, device: &AssignedDevice, user: Option<u32>) -> Result<PathBuf> {
-        let _guard = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unreleased = self.unreleased.lock().unwrap_or_else(PoisonError::into_inner);
+        unreleased.retain(|other| *other != vm && self.release_locked(*other, &[]).is_err());
         let refuse = |reason: String| {
             let (address, class) = (&device.address, &device.class);
             Error::conflict(format!(
@@ -79,8 +81,17 @@ impl DeviceClaims {
     }
 
     /// Returns a VM's devices to the host, except those in `keep`. No process may have them open.
+    /// If releasing all of them fails, the next claim of any VM tries again.
     pub fn release(&self, vm: Uuid, keep: &[AssignedDevice]) -> Result<()> {
-        let _guard = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unreleased = self.unreleased.lock().unwrap_or_else(PoisonError::into_inner);
+        let released = self.release_locked(vm, keep);
+        if released.is_err() && keep.is_empty() {
+            unreleased.insert(vm);
+        }
+        released
+    }
+
+    fn release_locked(&self, vm: Uuid, keep: &[AssignedDevice]) -> Result<()> {
         let kept: BTreeSet<&str> = keep.iter().flat_map(AssignedDevice::addresses).collect();
         let mut claims = self.claims();
         claims.retain(|claim| claim.vm == vm && !kept.contains(claim.address.as_str()));

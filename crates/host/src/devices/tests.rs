@@ -136,3 +136,24 @@ fn a_device_is_refused_if_the_host_has_changed_since_it_was_assigned() {
     assert!(refusal(replaced).contains("no device 8086:1521 is at this address"));
     assert!(host.claims().owners().is_empty());
 }
+
+#[test]
+fn a_failed_release_is_repeated_for_the_next_vm() {
+    let host = Host::new();
+    let dir = host.pci("a1", "0x030200", 1);
+    let (claims, device) = (host.claims(), gpu("a1", &[]));
+    let [first, second] = [1, 2].map(Uuid::from_u128);
+    claims.claim(first, &device, None).unwrap();
+    // As if the claim had taken the device from a host driver.
+    let claim = fs::read_to_string(host.0.path().join("claims/a1.json")).unwrap();
+    host.write("claims/a1.json", &claim.replace("true", "false"));
+    let unwritable = host.0.path().join(dir).join("driver_override");
+    fs::create_dir(&unwritable).unwrap();
+    claims.release(first, &[]).unwrap_err();
+    let refused = claims.claim(second, &device, None).unwrap_err();
+    assert!(refused.message.contains("another VM uses a1"), "{refused}");
+
+    fs::remove_dir(unwritable).unwrap();
+    claims.claim(second, &device, None).unwrap();
+    assert_eq!(claims.owners(), [second].into());
+}
