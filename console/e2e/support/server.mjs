@@ -38,6 +38,8 @@ export class TestServer {
       await writeFile(file, catalogue)
       settings += `[images]\ncatalogue = "${file}"\n`
     }
+    // The block needs an nftables table in this machine's namespace, which would outlive the server.
+    if (hosts === 0) settings += '[network]\nallow_loopback = true\n'
     if (settings) {
       server.settings = path.join(server.data, 'novacron.toml')
       await writeFile(server.settings, settings)

@@ -11,6 +11,7 @@ use super::http::Client;
 use crate::tidy::root;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
+const SHARED_HOST_SETTINGS: &str = "crates/novacron/tests/data/shared-host.toml";
 
 pub struct Daemon {
     dir: TempDir,
@@ -33,10 +34,13 @@ impl Daemon {
     /// Starts the daemon and returns the time until `/readyz` succeeded.
     pub fn up(&mut self) -> Result<Duration> {
         let started = Instant::now();
+        let settings: &[&str] =
+            if self.args.contains(&"--config") { &[] } else { &["--config", SHARED_HOST_SETTINGS] };
         let process = Command::new(binary())
             .args(["server", "--listen", "127.0.0.1:0", "--data-dir"])
             .arg(self.dir.path())
             .args(self.args)
+            .args(settings)
             .current_dir(root())
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 /// The limit for every wait. It is generous because shared test machines are slow.
 pub const TIMEOUT: Duration = Duration::from_mins(2);
+const SHARED_HOST_SETTINGS: &str = "crates/novacron/tests/data/shared-host.toml";
 
 pub struct Daemon {
     data: PathBuf,
@@ -25,6 +26,8 @@ pub struct Daemon {
     dir: Option<TempDir>,
     /// The daemon is managed elsewhere, so dropping this handle kills nothing.
     attached: bool,
+    /// It has run in the machine's own network namespace.
+    shares_host: bool,
 }
 
 impl Daemon {
@@ -43,7 +46,8 @@ impl Daemon {
         let (listen, env) = ("127.0.0.1:0".to_owned(), Vec::new());
         let data = data.to_path_buf();
         let (process, namespace, program, dir) = (None, None, None, None);
-        Self { data, process, args, listen, env, namespace, program, dir, attached: false }
+        let (attached, shares_host) = (false, false);
+        Self { data, process, args, listen, env, namespace, program, dir, attached, shares_host }
     }
 
     /// A CLI handle for a daemon that is started and stopped elsewhere.
@@ -92,9 +96,13 @@ impl Daemon {
         std::fs::create_dir_all(&self.data).unwrap();
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let program = self.program.take();
-        let process = program
-            .unwrap_or_else(|| server(self.namespace.as_deref()))
-            .arg("server")
+        self.shares_host = program.is_none() && self.namespace.is_none();
+        let mut command = program.unwrap_or_else(|| server(self.namespace.as_deref()));
+        command.arg("server");
+        if self.shares_host && !self.args.iter().any(|arg| arg.starts_with("--config")) {
+            command.arg("--config").arg(checkout().join(SHARED_HOST_SETTINGS));
+        }
+        let process = command
             .arg("--data-dir")
             .arg(&self.data)
             .args(["--listen", &self.listen])
@@ -303,6 +311,12 @@ impl Drop for Daemon {
         if !self.attached {
             novacron_lab::kill_guests(&self.data);
         }
+        let has_table = self.shares_host && self.data.join("networks/host").exists();
+        assert!(
+            !has_table || std::thread::panicking(),
+            "the daemon left an nftables table on this machine; run it in a namespace, or add \
+             {SHARED_HOST_SETTINGS} to its settings"
+        );
     }
 }
 
