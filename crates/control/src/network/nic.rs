@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use novacron_model::compute::vm::Nic;
 use novacron_model::network::NetworkKind;
+use novacron_model::network::balancer::target::FORWARD_PORTS;
 use novacron_model::{Error, Network, Object, Result};
 
 const GROUPS_MAX: usize = 8;
@@ -40,10 +41,18 @@ pub(crate) fn check(network: &Object<Network>, nic: &Nic, field: &str) -> Result
         let message = format!("a bandwidth limit must be between 1 and {BANDWIDTH_MAX} Mbit/s");
         return invalid("bandwidth_mbps", message);
     }
-    if network.spec.kind == NetworkKind::Managed
-        && nic.ports.iter().any(|port| port.address.is_ipv6())
-    {
+    if network.spec.kind != NetworkKind::Managed {
+        return Ok(());
+    }
+    if nic.ports.iter().any(|port| port.address.is_ipv6()) {
         return invalid("ports", "a forwarded port needs an IPv4 host address".to_owned());
+    }
+    // Such a forward holds no socket, so it would receive the traffic of whatever binds its port.
+    if let Some(port) = nic.ports.iter().find(|port| FORWARD_PORTS.contains(&port.host)) {
+        let (first, last) = FORWARD_PORTS.into_inner();
+        let message = format!("host port {} is reserved for load balancers", port.host);
+        return Err(Error::invalid(format!("{field}.ports"), message)
+            .hint(format!("choose a port outside {first} to {last}")));
     }
     Ok(())
 }

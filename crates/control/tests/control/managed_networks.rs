@@ -2,6 +2,7 @@
 
 use novacron_control::network::check::check;
 use novacron_model::network::NetworkNode;
+use novacron_model::network::balancer::target::FORWARD_PORTS;
 use novacron_model::network::check::NetworkCheckRequest;
 use novacron_model::{AddressPool, FloatingIp, Name, Network, Port, Quota, SecurityGroup, Vm};
 use serde_json::{Value, json};
@@ -130,4 +131,16 @@ fn addresses_and_rules_count_against_quotas() {
     assert!(error_text(world.create::<Vm>("two", vm(json!({})))).contains("1 address"));
     let rules = json!({"rules": [{"protocol": "tcp"}, {"protocol": "udp"}]});
     assert!(error_text(world.create::<SecurityGroup>("web", rules)).contains("1 security rule"));
+}
+
+#[test]
+fn a_forward_cannot_take_the_host_port_of_a_load_balancer_target() {
+    let mut world = world();
+    let forward = |host: u16| vm(json!({"ports": [{"host": host, "guest": 80}]}));
+    let (first, last) = FORWARD_PORTS.into_inner();
+    for host in [first, last] {
+        let error = error_text(world.create::<Vm>("web", forward(host)));
+        assert!(error.contains("is reserved for load balancers"), "{error}");
+    }
+    world.create::<Vm>("web", forward(first - 1)).unwrap();
 }

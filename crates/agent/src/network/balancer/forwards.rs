@@ -1,13 +1,12 @@
 //! Forwards host ports to load balancer targets on `user` networks, which have no other way in.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::ops::Range;
 use std::sync::Arc;
 
 use novacron_driver::{Forward, Handle};
 use novacron_model::compute::vm::VmState;
 use novacron_model::network::balancer::target::{
-    FORWARDS, GuestPort, TargetForward, TargetForwards,
+    FORWARD_PORTS, FORWARDS, GuestPort, TargetForward, TargetForwards,
 };
 use novacron_model::{Error, Member, Result, Vm, key};
 use novacron_store::{Key, Snapshot, object};
@@ -18,8 +17,6 @@ use crate::compute::vm::handle_of;
 use crate::node::Node;
 use crate::report;
 
-/// Below Linux's ephemeral ports, so that outgoing connections do not take them.
-const HOST_PORTS: Range<u16> = 20_000..32_000;
 /// How many host ports are tried for one forward.
 const ATTEMPTS: u8 = 8;
 
@@ -117,8 +114,9 @@ async fn add(
     loop {
         let seed = format!("{} {} {} {remote} {attempt}", handle.uid, guest.nic, guest.port);
         let hash = Sha256::digest(seed);
-        let offset = u16::from_be_bytes([hash[0], hash[1]]) % (HOST_PORTS.end - HOST_PORTS.start);
-        let host = SocketAddr::new(address, HOST_PORTS.start + offset);
+        let (first, last) = FORWARD_PORTS.into_inner();
+        let offset = u16::from_be_bytes([hash[0], hash[1]]) % (last - first + 1);
+        let host = SocketAddr::new(address, first + offset);
         let forward = TargetForward { guest, remote, host };
         attempt += 1;
         match change(node, handle, &forward, true).await {

@@ -1,6 +1,7 @@
 //! The targets of a load balancer, and the VM sections that connect them to it.
 
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -16,6 +17,10 @@ pub const WEIGHT_LABEL: &str = "lb-weight";
 pub const WEIGHT_MAX: u32 = 256;
 /// The most targets of one load balancer, over all its backends.
 pub const TARGETS_MAX: usize = 256;
+
+/// The host ports through which proxies reach targets on `user` networks. They are above Linux's
+/// ephemeral ports, so that outgoing connections do not take them.
+pub const FORWARD_PORTS: RangeInclusive<u16> = 61_000..=64_999;
 
 /// VM sections `balancers/NAME` hold a [`Membership`] each. The API does not return them.
 pub const MEMBERSHIPS: &str = "balancers";
