@@ -44,6 +44,9 @@ impl Resource for Network {
         Column::new("Bridge", |network| text(&network.spec.bridge)),
         Column::detail("VLAN", |network| text(&network.spec.vlan)),
         Column::detail("Filtered", |network| text(&network.spec.is_filtered())),
+        Column::detail("Guest addresses", |network| {
+            lines(network.spec.guest_addresses.iter().map(Cidr::to_string))
+        }),
         Column::new("Nodes ready", ready),
         Column::detail("Nodes", nodes),
         Column::new("Labels", labels),
@@ -70,6 +73,9 @@ impl Resource for Network {
         put(&mut spec, "mtu", flags.mtu);
         put(&mut spec, "vlan", flags.vlan);
         put(&mut spec, "filter", flags.filter.then_some(true));
+        if !flags.guest_addresses.is_empty() {
+            spec["guest_addresses"] = json!(flags.guest_addresses);
+        }
         Ok(spec)
     }
 }
@@ -85,6 +91,9 @@ pub struct CreateFlags {
     /// Block spoofing on the bridge, and allow security groups and bandwidth limits
     #[arg(long, requires = "bridge")]
     filter: bool,
+    /// Addresses that guests may use on a filtered bridge (192.0.2.128/25); repeatable
+    #[arg(long, value_name = "CIDR", value_parser = typed::<Cidr>, requires = "filter")]
+    guest_addresses: Vec<Cidr>,
     /// IPv4 subnet of a managed network (10.10.0.0/24); repeat it to add an IPv6 /64
     #[arg(long = "subnet", value_name = "CIDR", value_parser = typed::<Cidr>)]
     #[arg(conflicts_with = "bridge")]

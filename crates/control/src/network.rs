@@ -62,6 +62,7 @@ impl Resource for Network {
             ("spec.bridge", old.bridge == new.bridge),
             ("spec.vlan", old.vlan == new.vlan),
             ("spec.filter", old.filter == new.filter),
+            ("spec.guest_addresses", old.guest_addresses == new.guest_addresses),
             ("spec.subnet", old.subnet == new.subnet),
             ("spec.subnet6", old.subnet6 == new.subnet6),
             ("spec.mtu", old.mtu == new.mtu),

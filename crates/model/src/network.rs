@@ -105,6 +105,10 @@ pub struct NetworkSpec {
     /// For kind `bridge`: block spoofing, and apply security groups and bandwidth limits.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filter: bool,
+    /// Required with `filter`: the only address blocks that guests may use on the bridge.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>, max_items = 16)]
+    pub guest_addresses: Vec<Cidr>,
     /// For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]

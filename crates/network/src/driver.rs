@@ -132,6 +132,8 @@ pub enum Uplink {
     Bridge {
         bridge: String,
         vlan: Option<u16>,
+        /// The addresses that guests may use if the network is filtered.
+        guest_addresses: Vec<Cidr>,
     },
 }
 

@@ -218,7 +218,7 @@ fn configure(
         }
     }
     match &network.uplink {
-        Uplink::Bridge { bridge, vlan } => bridged::ensure(holder, network.uid, bridge, *vlan),
+        Uplink::Bridge { bridge, vlan, .. } => bridged::ensure(holder, network.uid, bridge, *vlan),
         Uplink::Overlay(config) => {
             let applied = applied.filter(|applied| applied.overlay() == Some(config));
             if applied.is_none() {

@@ -4,7 +4,7 @@ import { createObject } from '../../api/networking'
 import { CommandLine } from '../../components/Copy'
 import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
-import { flags } from './syntax'
+import { flags, wordsOf } from './syntax'
 
 const KINDS = [
   { value: 'user', label: 'user: NAT with port forwarding' },
@@ -15,20 +15,20 @@ const FILTERING = [
   { value: '', label: 'Off' },
   { value: 'on', label: 'On: block spoofing, allow security groups' },
 ]
-const EMPTY = { name: '', kind: 'user', bridge: '', vlan: '', filter: '', subnet: '', subnet6: '', mtu: '' }
+const EMPTY = { name: '', kind: 'user', bridge: '', vlan: '', filter: '', guest_addresses: '', subnet: '', subnet6: '', mtu: '' }
 type Form = typeof EMPTY
 
 /** Text that is not a number is sent unchanged, so that the server rejects it. */
 const numberOf = (text: string): number | string | undefined => (/^\d+$/.test(text) ? Number(text) : text || undefined)
 
-function specOf({ kind, bridge, vlan, filter, subnet, subnet6, mtu }: Form): object {
-  if (kind === 'bridge') return { kind, bridge, vlan: numberOf(vlan), filter: filter ? true : undefined }
+function specOf({ kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, mtu }: Form): object {
+  if (kind === 'bridge') return { kind, bridge, vlan: numberOf(vlan), ...(filter ? { filter: true, guest_addresses: wordsOf(guest_addresses) } : {}) }
   return kind === 'managed' ? { kind, subnet, subnet6: subnet6 || undefined, mtu: numberOf(mtu) } : { kind }
 }
 
-function commandOf({ name, kind, bridge, vlan, filter, subnet, subnet6, mtu }: Form): string {
+function commandOf({ name, kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, mtu }: Form): string {
   const command = `novacron network create ${name || 'NAME'}`
-  if (kind === 'bridge') return `${command}${flags('--bridge', bridge)}${flags('--vlan', vlan)}${filter && ' --filter'}`
+  if (kind === 'bridge') return `${command}${flags('--bridge', bridge)}${flags('--vlan', vlan)}${filter && ` --filter${flags('--guest-addresses', guest_addresses)}`}`
   return kind === 'managed' ? `${command}${flags('--subnet', `${subnet} ${subnet6}`)}${flags('--mtu', mtu)}` : command
 }
 
@@ -59,6 +59,7 @@ export function CreateNetwork({ project, onClose }: { project: string; onClose: 
                 <TextField label="Bridge" placeholder="br0" hint="An existing Linux bridge on the nodes. Guests get addresses from the LAN’s DHCP server" {...field('bridge')} />
                 <TextField label="VLAN tag" inputMode="numeric" hint="Optional, from 1 to 4094" {...field('vlan')} />
                 <SelectField label="Filtering" options={FILTERING} {...field('filter')} />
+                {form.filter && <TextField label="Guest addresses" placeholder="192.0.2.128/25" hint="The only blocks that guests may use, separated by commas" {...field('guest_addresses')} />}
               </>
             )}
             <CommandLine text={commandOf(form)} />

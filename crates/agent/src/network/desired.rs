@@ -127,7 +127,11 @@ impl Builder<'_> {
         gateway: Option<&Name>,
     ) -> Option<Uplink> {
         if let Some(bridge) = &network.spec.bridge {
-            return Some(Uplink::Bridge { bridge: bridge.clone(), vlan: network.spec.vlan });
+            return Some(Uplink::Bridge {
+                bridge: bridge.clone(),
+                vlan: network.spec.vlan,
+                guest_addresses: network.spec.guest_addresses.clone(),
+            });
         }
         let address_of = |node: &Name| {
             let member = members.iter().find(|member| member.node == *node)?;

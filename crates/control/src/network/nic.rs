@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use novacron_model::compute::vm::Nic;
-use novacron_model::network::NetworkKind;
 use novacron_model::network::balancer::target::FORWARD_PORTS;
+use novacron_model::network::{Cidr, NetworkKind};
 use novacron_model::{Error, Network, Object, Result};
 
 const GROUPS_MAX: usize = 8;
@@ -41,18 +41,42 @@ pub(crate) fn check(network: &Object<Network>, nic: &Nic, field: &str) -> Result
         let message = format!("a bandwidth limit must be between 1 and {BANDWIDTH_MAX} Mbit/s");
         return invalid("bandwidth_mbps", message);
     }
-    if network.spec.kind != NetworkKind::Managed {
-        return Ok(());
+    match network.spec.kind {
+        NetworkKind::User => Ok(()),
+        NetworkKind::Bridge => check_bridge_addresses(network, nic, field),
+        NetworkKind::Managed => check_forwards(nic, field),
     }
+}
+
+/// Other machines share the bridge, so a NIC may claim only addresses that its network offers.
+fn check_bridge_addresses(network: &Object<Network>, nic: &Nic, field: &str) -> Result<()> {
+    let offered = &network.spec.guest_addresses;
+    let is_offered = |block: Cidr| {
+        offered.iter().any(|outer| outer.prefix() <= block.prefix() && outer.overlaps(block))
+    };
+    let own = nic.ip.map(|ip| ("ip", Cidr::host(ip)));
+    let further = nic.allowed_addresses.iter().map(|block| ("allowed_addresses", *block));
+    let Some((name, block)) = own.into_iter().chain(further).find(|it| !is_offered(it.1)) else {
+        return Ok(());
+    };
+    let offered: Vec<String> = offered.iter().map(Cidr::to_string).collect();
+    let message = format!("guests on network \"{}\" cannot use {block}", network.name());
+    Err(Error::invalid(format!("{field}.{name}"), message)
+        .hint(format!("choose from {}", offered.join(", "))))
+}
+
+fn check_forwards(nic: &Nic, field: &str) -> Result<()> {
+    let field = format!("{field}.ports");
     if nic.ports.iter().any(|port| port.address.is_ipv6()) {
-        return invalid("ports", "a forwarded port needs an IPv4 host address".to_owned());
+        return Err(Error::invalid(field, "a forwarded port needs an IPv4 host address"));
     }
     // Such a forward holds no socket, so it would receive the traffic of whatever binds its port.
     if let Some(port) = nic.ports.iter().find(|port| FORWARD_PORTS.contains(&port.host)) {
         let (first, last) = FORWARD_PORTS.into_inner();
         let message = format!("host port {} is reserved for load balancers", port.host);
-        return Err(Error::invalid(format!("{field}.ports"), message)
-            .hint(format!("choose a port outside {first} to {last}")));
+        return Err(
+            Error::invalid(field, message).hint(format!("choose a port outside {first} to {last}"))
+        );
     }
     Ok(())
 }

@@ -144,3 +144,24 @@ fn a_forward_cannot_take_the_host_port_of_a_load_balancer_target() {
     }
     world.create::<Vm>("web", forward(first - 1)).unwrap();
 }
+
+#[test]
+fn a_nic_on_a_filtered_bridge_uses_only_the_addresses_of_its_network() {
+    let mut world = World::single();
+    let mut spec = json!({"kind": "bridge", "bridge": "br0", "filter": true});
+    assert!(error_text(world.create::<Network>("app", spec.clone())).contains("guest_addresses"));
+    spec["guest_addresses"] = json!(["192.0.2.128/25"]);
+    world.create::<Network>("app", spec).unwrap();
+    for nic in [
+        json!({"ip": "192.0.2.1"}),
+        json!({"allowed_addresses": ["192.0.2.0/24"]}),
+        json!({"allowed_addresses": ["192.0.2.130", "::/0"]}),
+    ] {
+        let error = error_text(world.create::<Vm>("web", vm(nic)));
+        assert!(error.contains("guests on network \"app\" cannot use"), "{error}");
+    }
+    let nic = json!({"ip": "192.0.2.200", "allowed_addresses": ["192.0.2.128/26"]});
+    world.create::<Vm>("web", vm(nic)).unwrap();
+    let widened = world.set::<Network>("app", &json!({"guest_addresses": ["0.0.0.0/0"]}));
+    assert!(error_text(widened).contains("spec.guest_addresses"));
+}

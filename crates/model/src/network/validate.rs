@@ -6,6 +6,7 @@ use crate::error::{Error, Result};
 
 /// Maximum length of a Linux interface name in bytes (`IFNAMSIZ` without the final zero).
 const LINK_NAME_MAX: usize = 15;
+const GUEST_BLOCKS_MAX: usize = 16;
 
 impl NetworkSpec {
     /// Checks that the spec has exactly the fields of its kind, with valid values.
@@ -14,6 +15,7 @@ impl NetworkSpec {
             ("bridge", self.bridge.is_some(), NetworkKind::Bridge),
             ("vlan", self.vlan.is_some(), NetworkKind::Bridge),
             ("filter", self.filter, NetworkKind::Bridge),
+            ("guest_addresses", !self.guest_addresses.is_empty(), NetworkKind::Bridge),
             ("subnet", self.subnet.is_some(), NetworkKind::Managed),
             ("subnet6", self.subnet6.is_some(), NetworkKind::Managed),
             ("mtu", self.mtu.is_some(), NetworkKind::Managed),
@@ -35,6 +37,7 @@ impl NetworkSpec {
         if self.vlan.is_some_and(|vlan| !(1..=4094).contains(&vlan)) {
             return Err(Error::invalid("spec.vlan", "a VLAN tag must be between 1 and 4094"));
         }
+        self.check_guest_addresses()?;
         let message = match &self.bridge {
             Some(bridge) if is_link_name(bridge) => return Ok(()),
             Some(_) => format!(
@@ -45,6 +48,24 @@ impl NetworkSpec {
         };
         Err(Error::invalid("spec.bridge", message)
             .hint("`ip -brief link show type bridge` lists the bridges of a node"))
+    }
+
+    fn check_guest_addresses(&self) -> Result<()> {
+        let (blocks, field) = (&self.guest_addresses, "spec.guest_addresses");
+        if self.filter && !blocks.iter().any(|block| block.is_ipv4()) {
+            let message = "a filtered network needs the IPv4 addresses that its guests may use";
+            return Err(Error::invalid(field, message)
+                .hint("for example --guest-addresses 192.0.2.128/25; 0.0.0.0/0 allows all"));
+        }
+        if !self.filter && !blocks.is_empty() {
+            return Err(Error::invalid(field, "only a filtered network restricts addresses")
+                .hint("add --filter"));
+        }
+        if blocks.len() > GUEST_BLOCKS_MAX {
+            let message = format!("a network has at most {GUEST_BLOCKS_MAX} address blocks");
+            return Err(Error::invalid(field, message));
+        }
+        Ok(())
     }
 
     fn check_managed(&self) -> Result<()> {

@@ -88,24 +88,25 @@ fn dispatch(network: &NetworkConfig) -> Vec<String> {
     ]
 }
 
-/// The MAC addresses that a port may use.
-fn macs(port: &PortSpec) -> String {
+/// The MAC addresses that a port may use. On a bridge, the LAN's router may have those of VRRP.
+fn macs(network: &NetworkConfig, port: &PortSpec) -> String {
     let own = addressing::format_mac(mac_of(port));
-    if port.allowed_addresses.is_empty() { own } else { set([own.as_str(), VRRP_MACS]) }
+    let may_use_vrrp = network.overlay().is_some() && !port.allowed_addresses.is_empty();
+    if may_use_vrrp { set([own.as_str(), VRRP_MACS]) } else { own }
 }
 
 fn spoofing(network: &NetworkConfig, port: &PortSpec) -> Vec<String> {
-    let macs = macs(port);
+    let macs = macs(network, port);
     let mut rules = vec![format!("ether saddr != {macs} drop")];
     let own =
         port.addresses().into_iter().chain([IpAddr::V6(addressing::link_local(mac_of(port)))]);
     let mut blocks: Vec<Cidr> = own.map(Cidr::host).chain(port.allowed_addresses.clone()).collect();
-    if port.ipv4.is_none() {
-        blocks.extend("0.0.0.0/0".parse::<Cidr>());
-    }
-    // A bridge network assigns no IPv6 addresses, so only listed ones can restrict the guest.
-    if network.overlay().is_none() && port.allowed_addresses.iter().all(|block| block.is_ipv4()) {
-        blocks.extend("::/0".parse::<Cidr>());
+    // A bridge network assigns no addresses. A NIC that names none may use all that it offers.
+    if let Uplink::Bridge { guest_addresses, .. } = &network.uplink {
+        let names_ipv6 = port.allowed_addresses.iter().any(|block| !block.is_ipv4());
+        let is_open =
+            |block: &Cidr| if block.is_ipv4() { port.ipv4.is_none() } else { !names_ipv6 };
+        blocks.extend(guest_addresses.iter().copied().filter(is_open));
     }
     let (v4, v6): (Vec<Cidr>, Vec<Cidr>) =
         disjoint(&blocks).into_iter().partition(|it| it.is_ipv4());
@@ -169,7 +170,7 @@ fn egress(network: &NetworkConfig, port: &PortConfig) -> Vec<String> {
 fn ingress(network: &NetworkConfig, port: &PortConfig) -> Vec<String> {
     // The bridge floods frames for addresses that it has not learned.
     let unicast = "ether daddr & 01:00:00:00:00:00 == 00:00:00:00:00:00";
-    let mut rules = vec![format!("ether daddr != {} {unicast} drop", macs(&port.spec))];
+    let mut rules = vec![format!("ether daddr != {} {unicast} drop", macs(network, &port.spec))];
     rules.extend(limit(&port.spec));
     if !port.spec.security_groups.is_empty() {
         rules.push("jump essential".to_owned());

@@ -120,11 +120,11 @@ fn security_groups_decide_as_the_check_says() {
 }
 
 #[test]
-fn a_filtered_bridge_network_applies_security_groups() {
+fn a_filtered_bridge_network_applies_security_groups_and_its_address_blocks() {
     let mut site = Site::start();
     let setup = "ip link add br-lan up type bridge; ip address add 10.20.0.1/24 dev br-lan";
     site.lab().shell("a", setup).unwrap();
-    site.run("network create app --bridge br-lan --filter");
+    site.run("network create app --bridge br-lan --filter --guest-addresses 10.20.0.4/30");
     site.run("security-group create web --allow tcp:80");
     let web = site.guest("default", "web", "a", "--ip 10.20.0.5 --security-group web");
     serve(&web.netns, 80, "web");
@@ -133,6 +133,24 @@ fn a_filtered_bridge_network_applies_security_groups() {
     assert_eq!(site.ask_from("a", web.address.into(), 81), None);
     greet(site.lab().enter("a", || TcpListener::bind("10.20.0.1:80")).unwrap(), "lan");
     assert_eq!(answer(&web, Ipv4Addr::new(10, 20, 0, 1), 80), "lan sees 10.20.0.5");
+
+    // A NIC without an address of its own, as for DHCP.
+    let patch = r#"curl -sf --unix-socket $NOVACRON_DATA_DIR/api.sock -X PATCH \
+        -H 'content-type: application/merge-patch+json' http://a/v1/projects/default/vms/web \
+        -d '{"spec": {"nics": [{"network": "app"}]}}'"#;
+    site.lab().shell("a", patch).unwrap();
+    web.netns
+        .run("ip address add 10.20.0.6/24 dev eth0; ip address add 10.20.0.9/24 dev eth0")
+        .unwrap();
+    let inbox = site.lab().enter("a", || UdpSocket::bind("10.20.0.1:9")).unwrap();
+    inbox.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+    eventually("another address of the block to pass", || {
+        send(&web, "10.20.0.6", "10.20.0.1", "inside");
+        inbox.recv(&mut [0; 64]).is_ok()
+    });
+    send(&web, "10.20.0.9", "10.20.0.1", "outside");
+    send(&web, "10.20.0.6", "10.20.0.1", "end");
+    assert!(received(&inbox).iter().all(|text| text == "inside"));
 }
 
 #[test]

@@ -43,7 +43,8 @@ fn a_tagged_network_reaches_only_its_vlan() {
     let reaches = |host: &mut TestHost, vm: &str, address: &str, seconds: u32| {
         host.run(&format!("ip netns exec {vm} busybox ping -c 1 -w {seconds} {address}")).is_ok()
     };
-    host.run("novacron network create dmz --bridge br-lan --vlan 100 --filter").unwrap();
+    let filter = "--filter --guest-addresses 10.20.0.4/30";
+    host.run(&format!("novacron network create dmz --bridge br-lan --vlan 100 {filter}")).unwrap();
     host.run(&format!("{ATTACH} attach web dmz 10.20.0.5")).unwrap();
     assert!(reaches(&mut host, "web", "10.20.0.2", 30), "the tagged interface");
     assert!(!reaches(&mut host, "web", "10.20.0.1", 3), "the untagged interface");
