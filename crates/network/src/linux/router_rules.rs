@@ -23,8 +23,11 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<String>
          oifname up0 masquerade
          ip saddr {HOST_ADDRESS} snat ip to {node}"
     );
+    // Other sources would leave with the router's address, which the node trusts for DNS queries.
+    let (first, last) = (subnet.nth_v4(2), subnet.nth_v4(subnet.size() - 2));
     let mut forward = lines(&format!(
         "ct state established,related accept
+         oifname up0 ip saddr != {first}-{last} drop
          iifname up0 ip saddr {{ {subnet}, {NODE_BLOCK} }} drop
          ip daddr {{ {LINK_LOCAL_BLOCK}, {NODE_BLOCK}, 240.0.0.0-255.255.255.254 }} drop
          oifname \"rt0\" ct mark set {VIA_GATEWAY}

@@ -197,3 +197,29 @@ fn a_guest_does_not_start_until_its_network_is_in_effect() {
     site.lab().shell("a", &format!("ip link delete {link} type bridge")).unwrap();
     site.api.retry_until_success(TIMEOUT, &["start", "web"]);
 }
+
+#[test]
+fn a_guest_cannot_pose_as_the_dns_forwarder_to_reach_a_node() {
+    const SERVICE: &str = "192.0.2.53";
+    let mut site = Site::start();
+    site.run("network create app --subnet 10.10.0.0/24");
+    let web = site.guest("default", "web", "a", "--ip 10.10.0.5 --allow-address 0.0.0.0/0");
+    let inboxes = ["a", "b", "c"].map(|node| {
+        site.lab().shell(node, &format!("ip address add {SERVICE} dev lo")).unwrap();
+        (node, site.lab().enter(node, || UdpSocket::bind((SERVICE, 53))).unwrap())
+    });
+    greet(site.lab().enter(OUTSIDE, || TcpListener::bind("0.0.0.0:80")).unwrap(), "outside");
+    let round_trip = || answer(&web, Ipv4Addr::new(10, 89, 0, 4), 80);
+    round_trip();
+    web.netns.run("ip address add 172.16.0.5 dev eth0").unwrap();
+    for source in ["10.10.0.5", "172.16.0.5"] {
+        let socket = web.netns.enter(|| UdpSocket::bind((source, 0))).unwrap();
+        socket.send_to(source.as_bytes(), (SERVICE, 53)).unwrap();
+    }
+    round_trip();
+    for (node, inbox) in inboxes {
+        let socket = site.lab().enter(node, || UdpSocket::bind((SERVICE, 0))).unwrap();
+        socket.send_to(b"end", (SERVICE, 53)).unwrap();
+        assert_eq!(received(&inbox), [""; 0], "on node {node}");
+    }
+}
