@@ -61,6 +61,8 @@ pub struct NodeNetworks {
     pub networks: Vec<NetworkConfig>,
     /// The underlay addresses of all cluster members.
     pub members: BTreeSet<Ipv4Addr>,
+    /// Other nodes may have managed networks, and so accept VXLAN packets from this one.
+    pub has_vxlan_peers: bool,
     /// Translations of the floating IPs that this node is the gateway for.
     pub floating: Vec<Translation>,
     /// Translations of this node's own ports.

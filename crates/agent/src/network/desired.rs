@@ -28,6 +28,7 @@ pub(super) fn underlay(state: &Snapshot, network_key: &Key) -> Vec<UnderlayNode>
 pub(super) fn of_node(state: &Snapshot, node: &Name, resolved: &Resolved) -> NodeNetworks {
     let mut desired = NodeNetworks::default();
     for network_key in super::object_keys(state) {
+        desired.has_vxlan_peers |= underlay(state, &network_key).len() > 1;
         let builder = Builder { state, node, resolved, network_key: &network_key };
         if let Err(error) = builder.add(&mut desired) {
             tracing::warn!(%network_key, %error, "cannot read the network");

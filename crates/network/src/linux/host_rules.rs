@@ -7,7 +7,7 @@ use novacron_model::compute::vm::Protocol;
 use novacron_model::network::addressing::HOST_BLOCK;
 
 use super::overlay::{HOST_ADDRESS, UPLINK_PREFIX, identifiers};
-use super::{VXLAN_PORT, base_chain, lines, set};
+use super::{LinuxNetworks, VXLAN_PORT, base_chain, lines, set};
 use crate::driver::{NetworkConfig, NodeNetworks, Translation};
 
 /// The connection mark of a port forward on one of the node's own addresses.
@@ -62,13 +62,17 @@ pub(super) fn chains(
              {new} ip6 daddr ::1 reject"
         )));
     }
-    let mut chains = Vec::new();
-    if !ids.is_empty() {
-        input.extend(guest_input());
+    // A worker sees only its own networks, so every node with a tenant's guest has this rule.
+    let is_trusted = desired.has_vxlan_peers && LinuxNetworks::check_requirements().is_ok();
+    if !ids.is_empty() || !confined.is_empty() || is_trusted {
         // Packets that the kernel encapsulates have no owner, unlike those of user-mode networks.
         output.push(format!(
             "udp dport {VXLAN_PORT} meta skuid 0-4294967294 @th,96,8 {{ 0x6e, 0x6f }} drop"
         ));
+    }
+    let mut chains = Vec::new();
+    if !ids.is_empty() {
+        input.extend(guest_input());
         // A user-mode network connects from the node, where it would reach every tenant's ports.
         let guests = set([GUEST_USERS].into_iter().chain(guests_are_root.then_some("0")));
         let to_ports = format!("ct original ip daddr {HOST_BLOCK} ip daddr != 255.255.255.255");
