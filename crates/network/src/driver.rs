@@ -12,7 +12,7 @@ use novacron_model::network::security_group::SecurityRule;
 use novacron_model::{Error, Name, Result};
 use uuid::Uuid;
 
-use crate::linux::VXLAN_PORT;
+use crate::linux::{VXLAN_PORT, own_addresses};
 
 /// Builds a node's data path. The data path keeps forwarding when the driver is gone, and a new
 /// driver adopts it.
@@ -88,11 +88,16 @@ impl Translation {
     /// Checks that the address is one of the node's, and that no process listens on the port.
     pub fn check_free(&self) -> Result<()> {
         let Some((protocol, port, _)) = self.port else { return Ok(()) };
-        let bound = match protocol {
-            Protocol::Tcp => TcpListener::bind((self.address, port)).map(drop),
+        let bind = |address: Ipv4Addr| match protocol {
+            Protocol::Tcp => TcpListener::bind((address, port)).map(drop),
             Protocol::Udp if port == VXLAN_PORT => Err(ErrorKind::AddrInUse.into()),
-            Protocol::Udp => UdpSocket::bind((self.address, port)).map(drop),
+            Protocol::Udp => UdpSocket::bind((address, port)).map(drop),
         };
+        let mut bound = bind(self.address);
+        // A load balancer may have the port on a floating IP, which forwards leave alone.
+        if bound.is_err() && self.address.is_unspecified() {
+            bound = own_addresses()?.into_iter().chain([Ipv4Addr::LOCALHOST]).try_for_each(bind);
+        }
         bound.map_err(|error| {
             Error::conflict(format!("port {port} on {} cannot be forwarded: {error}", self.address))
                 .hint("forward another port")

@@ -39,6 +39,7 @@ use uuid::Uuid;
 use crate::driver::{Failures, NetworkConfig, NetworkDriver, NodeNetworks, Uplink};
 use crate::namespace::{self, Namespace};
 use host::Host;
+pub(crate) use host::own_addresses;
 use process::Holder;
 
 /// The UDP port of VXLAN.

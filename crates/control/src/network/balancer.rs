@@ -147,7 +147,7 @@ fn admit(
     let node = old.and_then(|old| old.status.node());
     let address = hold_address(txn, state, project.uid, balancer, node)?;
     let mut rows = Vec::new();
-    for (index, port) in host_ports(&balancer.spec, address).iter().enumerate() {
+    for (index, port) in claimed_ports(&balancer.spec, address).iter().enumerate() {
         ports::claim_port(state, txn, &project, port, &mut rows, own.as_deref())
             .map_err(|error| error.at(format!("spec.listeners[{index}].port")))?;
     }
@@ -187,7 +187,12 @@ fn release_address(
     })
 }
 
-/// The listeners' ports. They share one cluster-wide index with the VMs' port forwards.
+/// The ports in the cluster-wide index that listeners share with the VMs' port forwards. A floating
+/// IP has one holder, so its ports conflict with no others.
+fn claimed_ports(spec: &LoadBalancerSpec, address: IpAddr) -> Vec<PortForward> {
+    if spec.floating_ip.is_some() { Vec::new() } else { host_ports(spec, address) }
+}
+
 fn host_ports(spec: &LoadBalancerSpec, address: IpAddr) -> Vec<PortForward> {
     let port = |listener: &Listener| {
         let protocol = listener.protocol.transport();

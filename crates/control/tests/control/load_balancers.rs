@@ -3,7 +3,7 @@
 use novacron_control::Resource;
 use novacron_model::network::balancer::target::{Membership, TargetMode};
 use novacron_model::network::balancer::{PROXY, TargetState};
-use novacron_model::{Error, LoadBalancer, Project, Vm};
+use novacron_model::{AddressPool, Error, FloatingIp, LoadBalancer, Project, Vm};
 use novacron_store::object;
 use serde_json::{Value, json};
 
@@ -133,4 +133,29 @@ fn an_invalid_certificate_is_refused() {
         error_text(world.set::<LoadBalancer>("shop", &change)),
         "invalid spec.certificates[0].chain: the certificate is not in PEM format"
     );
+}
+
+#[test]
+fn a_port_on_all_addresses_stays_available_on_floating_ips() {
+    let mut world = World::new(&[("a", 8, 16), ("b", 8, 16)]);
+    let range = json!({"ranges": [{"first": "192.0.2.10", "last": "192.0.2.11"}]});
+    world.create::<AddressPool>("lan", range).unwrap();
+    let forward = |address: &str| {
+        let ports = json!([{"address": address, "host": 443, "guest": 80}]);
+        json!({"run": "running", "nics": [{"ports": ports}]})
+    };
+    let error = error_text(world.create::<Vm>("squatter", forward("192.0.2.10")));
+    assert!(error.contains("belongs to address pool \"lan\""), "{error}");
+    world.create::<Vm>("web", forward("0.0.0.0")).unwrap();
+    world.run();
+    let taken = world.get::<Vm>("web").status.placement.unwrap().node.unwrap();
+    for name in ["one", "two"] {
+        world.create::<FloatingIp>(name, json!({})).unwrap();
+        let mut floating = spec(443);
+        floating["floating_ip"] = json!(name);
+        world.create::<LoadBalancer>(name, floating).unwrap();
+        world.run();
+        assert_ne!(*world.get::<LoadBalancer>(name).status.node().unwrap(), taken);
+    }
+    assert!(world.create::<LoadBalancer>("all", spec(443)).is_err());
 }

@@ -14,6 +14,9 @@ use crate::arp;
 use crate::driver::{NodeNetworks, Translation};
 use crate::namespace::{Namespace, find_program};
 
+/// The start of the name of the link that has the floating IPs.
+const ADDRESS_LINK_PREFIX: &str = "ncv";
+
 pub(super) struct Host {
     /// Exists while the node may have a table or floating IPs. Without it, a daemon that needs
     /// neither runs no command at all.
@@ -97,17 +100,14 @@ impl Host {
     }
 
     fn address_link(&self) -> String {
-        format!("ncv{}", self.tag)
+        format!("{ADDRESS_LINK_PREFIX}{}", self.tag)
     }
 
     /// The floating IPs that the node has; `None` if their link does not exist.
     fn current_addresses(&self) -> Result<Option<Vec<Ipv4Addr>>> {
         let links = Namespace::HOST.list("ip", &["address", "show", "type", "bridge"])?;
         let name = self.address_link();
-        Ok(links.iter().find(|link| link["ifname"] == name.as_str()).map(|link| {
-            let addresses = link["addr_info"].as_array().into_iter().flatten();
-            addresses.filter_map(|address| address["local"].as_str()?.parse().ok()).collect()
-        }))
+        Ok(links.iter().find(|link| link["ifname"] == name.as_str()).map(addresses_of))
     }
 
     fn remove_addresses(&self, keep: &BTreeSet<Ipv4Addr>) -> Result<()> {
@@ -162,6 +162,20 @@ impl Host {
         }
         Ok(())
     }
+}
+
+/// The node's addresses other than its floating IPs.
+pub(crate) fn own_addresses() -> Result<Vec<Ipv4Addr>> {
+    let mut links = Namespace::HOST.list("ip", &["address", "show"])?;
+    links.retain(|link| {
+        link["ifname"].as_str().is_some_and(|it| !it.starts_with(ADDRESS_LINK_PREFIX))
+    });
+    Ok(links.iter().flat_map(addresses_of).collect())
+}
+
+fn addresses_of(link: &serde_json::Value) -> Vec<Ipv4Addr> {
+    let addresses = link["addr_info"].as_array().into_iter().flatten();
+    addresses.filter_map(|address| address["local"].as_str()?.parse().ok()).collect()
 }
 
 /// The options of `conntrack` that select the connections to a translation's external side.

@@ -95,13 +95,13 @@ fn table_script(table: &str, sockets: &[SocketId], blocked: &[Blocked], now: i64
     let mut jumps = String::new();
     for SocketId { address, udp } in sockets {
         let destination = match address.ip() {
-            IpAddr::V4(address) if address.is_unspecified() => "meta nfproto ipv4 ".to_owned(),
-            IpAddr::V6(address) if address.is_unspecified() => String::new(),
-            IpAddr::V4(address) => format!("ip daddr {address} "),
-            IpAddr::V6(address) => format!("ip6 daddr {address} "),
+            // Another load balancer may have the same port on a floating IP.
+            address if address.is_unspecified() => "socket wildcard 1".to_owned(),
+            IpAddr::V4(address) => format!("ip daddr {address}"),
+            IpAddr::V6(address) => format!("ip6 daddr {address}"),
         };
         let protocol = if *udp { "udp" } else { "tcp" };
-        let _ = writeln!(jumps, "{destination}{protocol} dport {} jump blocked", address.port());
+        let _ = writeln!(jumps, "{protocol} dport {} {destination} jump blocked", address.port());
     }
     format!(
         "table inet {table} {{\n{sets}chain blocked {{\n{rules}}}\nchain input {{\n\

@@ -162,10 +162,12 @@ impl Instance {
             if let Some((Response::Sockets(ids), descriptors)) = response
                 && self.sockets.is_empty()
             {
-                self.sockets =
-                    ids.into_iter().zip(descriptors.into_iter().map(Into::into)).collect();
+                let named = ids.into_iter().zip(descriptors.into_iter().map(socket2::Socket::from));
                 // The process is not trusted to name them.
-                self.sockets.retain(|id, socket| sockets::is_bound_to(socket, *id));
+                self.sockets = named
+                    .filter(|(id, socket)| sockets::is_bound_to(socket, *id))
+                    .map(|(id, socket)| (id, sockets::register(id, socket)))
+                    .collect();
                 self.bans = self.status_of(index, LogQuery::default())?.bans;
             }
         }

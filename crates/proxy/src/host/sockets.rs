@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use socket2::{Domain, Socket, Type};
 
@@ -11,15 +12,20 @@ use crate::config::{Config, SocketId};
 /// The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: i32 = 65_535;
 
-pub(super) type Sockets = BTreeMap<SocketId, Socket>;
+pub(super) type Sockets = BTreeMap<SocketId, Arc<Socket>>;
+
+/// The sockets of all load balancers of this daemon.
+static ALL: Mutex<Vec<(SocketId, Weak<Socket>)>> = Mutex::new(Vec::new());
 
 /// The sockets of a configuration. Those in `existing` are shared, so their queues are kept.
 pub(super) fn open(config: &Config, existing: &Sockets) -> Result<Sockets, Error> {
     let mut sockets = Sockets::new();
     for id in config.listeners.iter().map(|listener| config.socket_id(listener)) {
         let socket = match existing.get(&id) {
-            Some(socket) => socket.try_clone()?,
-            None => replace(id, config.floating, existing).map_err(|error| refusal(id, &error))?,
+            Some(socket) => Arc::clone(socket),
+            None => bind_beside(id, config.floating, existing)
+                .map(|socket| register(id, socket))
+                .map_err(|error| refusal(id, &error))?,
         };
         sockets.insert(id, socket);
     }
@@ -31,15 +37,33 @@ pub(super) fn is_bound_to(socket: &Socket, id: SocketId) -> bool {
     address == Some(id.address) && socket.r#type().is_ok_and(|it| (it == Type::DGRAM) == id.udp)
 }
 
-/// Binds a socket. It may overlap one of `existing` when the address changes from or to a wildcard.
-fn replace(id: SocketId, floating: bool, existing: &Sockets) -> io::Result<Socket> {
-    let same_port = |old: &SocketId| old.udp == id.udp && old.address.port() == id.address.port();
-    let Some((_, old)) = existing.iter().find(|(old, _)| same_port(old)) else {
-        return bind(id, floating, false);
+/// Takes ownership of a socket, and lists it for [`bind_beside`].
+pub(super) fn register(id: SocketId, socket: Socket) -> Arc<Socket> {
+    let socket = Arc::new(socket);
+    let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+    all.retain(|(_, socket)| socket.strong_count() > 0);
+    all.push((id, Arc::downgrade(&socket)));
+    socket
+}
+
+/// Binds a socket that may overlap two kinds of others: one of `existing`, when the address changes
+/// from or to a wildcard, and another load balancer's, when one of the two has a floating IP. The
+/// kernel prefers the exact address. Sharing lasts only for the call, to keep other programs out.
+fn bind_beside(id: SocketId, floating: bool, existing: &Sockets) -> io::Result<Socket> {
+    let all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+    let overlaps = |other: &SocketId| {
+        other.udp == id.udp && other.address.port() == id.address.port() && *other != id
     };
-    old.set_reuse_port(true)?;
-    let socket = bind(id, floating, true);
-    old.set_reuse_port(false)?;
+    let is_allowed = |other: &Arc<Socket>| {
+        floating
+            || other.freebind_v4().unwrap_or(false)
+            || existing.values().any(|own| Arc::ptr_eq(own, other))
+    };
+    let overlapping = all.iter().filter(|(other, _)| overlaps(other));
+    let others: Vec<_> = overlapping.filter_map(|it| it.1.upgrade()).filter(is_allowed).collect();
+    let share = |shared| others.iter().try_for_each(|other| other.set_reuse_port(shared));
+    let socket = share(true).and_then(|()| bind(id, floating, !others.is_empty()));
+    share(false)?;
     socket.and_then(|socket| socket.set_reuse_port(false).map(|()| socket))
 }
 

@@ -100,6 +100,35 @@ fn a_listener_can_change_between_one_address_and_all() {
 }
 
 #[test]
+fn a_floating_ip_shares_its_port_with_a_listener_on_all_addresses_in_either_order() {
+    in_namespace(async || {
+        let (a, b) = (Target::start("a").await, Target::start("b").await);
+        for (port, is_floating_first) in [(80, true), (81, false)] {
+            let start = async |floating: bool| {
+                let (target, address) = if floating { (&b, "127.0.0.2") } else { (&a, "0.0.0.0") };
+                let listen = |config: &mut serde_json::Value| {
+                    config["listeners"][0]["port"] = json!(port);
+                    config["address"] = json!(address);
+                    config["floating"] = json!(floating);
+                };
+                Proxy::start("http", &[target.address], listen).await
+            };
+            let mut proxies = [start(is_floating_first).await, start(!is_floating_first).await];
+            let at = |host: u8| std::net::SocketAddr::from(([127, 0, 0, host], port));
+            assert_eq!(spread(at(1), 4).await + &spread(at(2), 4).await, "aaaabbbb");
+
+            let wildcard = &mut proxies[usize::from(is_floating_first)];
+            wildcard.config["deny"] = json!([{"source": "0.0.0.0/0"}]);
+            let mut firewall = Firewall::new("test", wildcard.directory.path());
+            firewall.apply(&wildcard.typed_config(), &[]).unwrap();
+            let dropped = connect_from(1, at(1));
+            assert!(tokio::time::timeout(Duration::from_millis(300), dropped).await.is_err());
+            assert_eq!(tokio::time::timeout(TIMEOUT, spread(at(2), 1)).await.unwrap(), "b");
+        }
+    });
+}
+
+#[test]
 fn udp_responses_come_from_the_address_that_the_client_used() {
     in_namespace(async || {
         let target = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();

@@ -1,10 +1,12 @@
 //! Validates NICs: their networks and forwarded host ports.
 
+use std::net::IpAddr;
+
 use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::{Nic, PortForward, Protocol};
 use novacron_model::network::NetworkKind;
-use novacron_model::{Error, Result};
-use novacron_store::{Precondition, Snapshot, Txn};
+use novacron_model::{AddressPool, Error, Name, Result, Vm, key};
+use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{ProjectRef, display_keys};
 use crate::index::{self, Row, row};
@@ -75,6 +77,13 @@ pub(crate) fn claim_port(
         return Err(Error::invalid(field, "a port must be between 1 and 65535"));
     }
     let (host, address) = (port.host, port.address);
+    if let IpAddr::V4(address) = address
+        && let Some(pool) =
+            object::list::<AddressPool>(state, None).iter().find(|pool| pool.spec.contains(address))
+    {
+        let message = format!("{address} belongs to address pool \"{}\"", pool.name());
+        return Err(Error::invalid(".address", message).hint("use it as a floating IP"));
+    }
     for conflict in port_conflicts(port) {
         if rows.contains(&conflict) {
             let message = format!("port {host} on {address} is forwarded twice");
@@ -99,6 +108,14 @@ pub(crate) fn claim_port(
         add_row(rows, row);
     }
     Ok(())
+}
+
+/// The node of the VM that forwards this port on all addresses, if there is one.
+pub(crate) fn wildcard_node(state: &Snapshot, port: &PortForward) -> Option<Name> {
+    let ((name, value), prefix) = (port_row("*", port), key::prefix::<Vm>(None));
+    let holders = state.indexed(&name, &value, "");
+    let holder = holders.iter().find(|holder| holder.as_str().starts_with(&prefix))?;
+    object::by_key::<Vm>(state, holder.as_str()).ok()??.status.placement?.node
 }
 
 /// The index rows that mark this port as taken.

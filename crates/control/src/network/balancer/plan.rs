@@ -1,5 +1,7 @@
 //! The planner of load balancers: places the proxy, and reverts a spec that its node refuses.
 
+use std::net::Ipv4Addr;
+
 use novacron_model::cluster::node::NodeState;
 use novacron_model::network::balancer::{
     BalancerPlacement, LoadBalancerSpec, PLACEMENT, PROXY, REFUSED, RefusedSpec,
@@ -8,7 +10,7 @@ use novacron_model::{Level, LoadBalancer, Member, Name, Node, Object, Result, Ti
 use novacron_store::{Snapshot, Txn, object};
 use serde::{Deserialize, Serialize};
 
-use super::{hold_address, host_ports, release_address, targets};
+use super::{claimed_ports, hold_address, host_ports, release_address, targets};
 use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record, rewrite};
 use crate::cluster::data_key;
 use crate::compute::vm::ports;
@@ -100,7 +102,7 @@ fn choose_node(
         if spec.floating_ip.is_some()
             && spec.node.is_none()
             && matches!(current, Some(NodeState::Lost | NodeState::Fenced | NodeState::Maintenance))
-            && let Some(other) = least_loaded_node(state)
+            && let Some(other) = least_loaded_node(state, &balancer.spec)
         {
             return (Some(other), None);
         }
@@ -115,17 +117,22 @@ fn choose_node(
             None => {}
         }
     }
-    let node = least_loaded_node(state);
+    let node = least_loaded_node(state, &balancer.spec);
     let reason = node.is_none().then(|| "no node is ready".to_owned());
     (node, reason)
 }
 
-/// The ready node with the fewest load balancers.
-fn least_loaded_node(state: &Snapshot) -> Option<Name> {
+/// The ready node with the fewest load balancers. A node where a guest may hold one of the ports on
+/// all addresses comes last.
+fn least_loaded_node(state: &Snapshot, spec: &LoadBalancerSpec) -> Option<Name> {
+    let listeners = host_ports(spec, Ipv4Addr::UNSPECIFIED.into());
+    let taken: Vec<Name> =
+        listeners.iter().filter_map(|port| ports::wildcard_node(state, port)).collect();
     let prefix = key::prefix::<LoadBalancer>(None);
     let load = |node: &Object<Node>| {
         let assigned = state.indexed(index::NODE, node.name(), "");
-        assigned.iter().filter(|key| key.as_str().starts_with(&prefix)).count()
+        let count = assigned.iter().filter(|key| key.as_str().starts_with(&prefix)).count();
+        (taken.iter().any(|name| name.as_str() == node.name()), count)
     };
     let ready = object::list::<Node>(state, None)
         .into_iter()
@@ -166,7 +173,7 @@ fn accept_or_revert(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     };
     release_address(txn, state, project, balancer, reverted.spec.floating_ip.as_ref())?;
     let mut rows: Vec<_> =
-        host_ports(&reverted.spec, address).iter().flat_map(ports::port_rows).collect();
+        claimed_ports(&reverted.spec, address).iter().flat_map(ports::port_rows).collect();
     rows.sort();
     rows.dedup();
     rewrite(txn, state, Some(project), balancer, &reverted, Some(rows))?;

@@ -3,7 +3,7 @@
 use super::client::{get, is_served};
 use super::{CREATE, launch_web, until_healthy};
 use crate::network::bridges::{Lan, address};
-use crate::network::fixture::{OUTSIDE, SUBNET, Site, words};
+use crate::network::fixture::{OUTSIDE, SUBNET, Site, serve, words};
 use crate::support::daemon::{eventually, run_on_host};
 
 #[test]
@@ -47,4 +47,25 @@ fn a_floating_ip_moves_with_the_proxy_when_its_node_is_cut_off() {
     let listeners = || lab.shell("a", "ss -ltn").unwrap();
     eventually("the first proxy's end", || !listeners().contains(":8080"));
     assert!(is_served(&lab.enter(OUTSIDE, || get(&address, "/"))));
+}
+
+#[test]
+fn tenants_use_one_port_on_all_addresses_and_on_a_floating_ip() {
+    let mut site = Site::start();
+    let (red, blue) = (site.add_tenant("red"), site.add_tenant("blue"));
+    let floating = site.json(&format!("--project {blue} floating-ip create front"));
+    let address = floating["spec"]["address"].as_str().unwrap();
+    let create = |project: &str, flags: &str| {
+        site.run(&format!("--project {project} {CREATE} --node a {flags}"));
+    };
+    create(&blue, "--floating-ip front --listen http:8081");
+    create(&red, "");
+    site.run(&format!("--project {red} lb deny shop 0.0.0.0/0"));
+    let web = site.guest(&red, "web", "a", "--port 0.0.0.0:8081:80");
+    serve(&web.netns, 80, "red");
+    assert!(site.wait_for_answer(OUTSIDE, [10, 89, 0, 1].into(), 8081).starts_with("red sees"));
+    for port in [8080, 8081] {
+        let response = site.lab().enter(OUTSIDE, || get(&format!("{address}:{port}"), "/"));
+        assert!(response.unwrap().ends_with("no healthy target\n"));
+    }
 }
