@@ -4,7 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
+use socket2::TcpKeepalive;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Notify;
@@ -13,6 +15,12 @@ use super::backend::hash;
 use super::http::upstream::Pool;
 use crate::config::{self, Endpoint, TargetMode};
 use crate::status::{Health, TargetStatus};
+
+/// A response's body has no timeout, so only these probes end one whose target has lost power.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(6);
 
 pub(super) struct Target {
     pub id: String,
@@ -131,6 +139,7 @@ impl Target {
             socket.bind_device(Some(device.as_bytes()))?;
         }
         socket.set_nodelay(true)?;
+        socket2::SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
         let mut stream = socket.connect(address).await?;
         stream.write_all(preamble).await?;
         Ok(stream)

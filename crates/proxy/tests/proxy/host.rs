@@ -55,6 +55,18 @@ fn the_kernel_drops_denied_sources_on_the_listeners_ports_only() {
 }
 
 #[test]
+fn connections_to_targets_are_probed_while_they_are_silent() {
+    in_namespace(async || {
+        let target = Target::start("a").await;
+        let proxy = Proxy::start("tcp", &[target.address], |_| {}).await;
+        let mut sender = crate::client::http1(proxy.address).await;
+        crate::client::text(sender.send_request(crate::client::request("/")).await.unwrap()).await;
+        let sockets = output("ss", &["-tno", "dst", &target.address.to_string()]);
+        assert!(sockets.contains("keepalive"), "{sockets}");
+    });
+}
+
+#[test]
 fn half_open_connections_do_not_lock_clients_out() {
     in_namespace(async || {
         let settings = [("core/somaxconn", "64"), ("ipv4/tcp_syncookies", "0")];
