@@ -18,11 +18,13 @@ use super::backend::Backend;
 use super::connection::{Connection, Connections, EVICTION_INTERVAL, Phase, Registration};
 use super::limits::Violation;
 use super::stream::{Client, ClientStream, Rewind, Transport};
-use super::{Server, http, proxy_protocol, tunnel, udp};
+use super::{Server, TICK, http, proxy_protocol, tunnel, udp};
 use crate::config::{self, ListenerProtocol, SocketId};
 
 /// The pause after a failed `accept`, which usually means that descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+/// How long a full proxy lets new connections queue, in milliseconds. Eviction takes two ticks.
+const SPACE_TIMEOUT: u64 = 4 * TICK;
 const CLIENT_HELLO_MAX: usize = 64 << 10;
 /// The first bytes of an HTTP/2 connection.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2";
@@ -93,6 +95,7 @@ pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
 
 async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io::Result<()> {
     let (socket, descriptors) = (TcpListener::from_std(socket.into())?, descriptor_limit());
+    let mut full_since = None;
     loop {
         let Ok((stream, peer)) = socket.accept().await else {
             server.connections.make_space(server.connections.count(), server.now());
@@ -104,7 +107,9 @@ async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io:
             listener.config.borrow().trusted_proxies.iter().any(|it| it.contains(peer.ip()));
         let permit = (!is_proxy).then(|| server.limiter.admit(peer.ip(), true, now)).transpose();
         let permit = match permit {
-            Ok(_) if !find_space(&server, descriptors).await => Err(Violation::Connections),
+            Ok(_) if !find_space(&server, descriptors, &mut full_since).await => {
+                Err(Violation::Connections)
+            }
             permit => permit,
         };
         match permit {
@@ -121,15 +126,20 @@ async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io:
     }
 }
 
-/// Whether another connection fits. During a burst it waits for the next eviction, so that the
-/// burst queues in the kernel instead of causing other clients to be reset.
-async fn find_space(server: &Server, descriptors: usize) -> bool {
+/// Whether another connection fits. It waits until a burst of slow connections is old enough to be
+/// evicted, so that other clients queue in the kernel instead of being reset. `full_since` is when
+/// the listener began to wait.
+async fn find_space(server: &Server, descriptors: usize, full_since: &mut Option<u64>) -> bool {
     let limit = connection_limit(server, descriptors);
-    if server.connections.make_space(limit, server.now()) {
-        return true;
+    while !server.connections.make_space(limit, server.now()) {
+        let since = *full_since.get_or_insert_with(|| server.now());
+        if server.now() > since + SPACE_TIMEOUT {
+            return false;
+        }
+        tokio::time::sleep(Duration::from_millis(EVICTION_INTERVAL)).await;
     }
-    tokio::time::sleep(Duration::from_millis(EVICTION_INTERVAL)).await;
-    server.connections.make_space(limit, server.now())
+    *full_since = None;
+    true
 }
 
 /// The task of a connection. Its large futures are boxed, so that an idle connection stays small.

@@ -190,7 +190,6 @@ async fn a_full_proxy_evicts_slow_connections_for_new_clients() {
         slow.last_mut().unwrap().write_all(b"GET / HT").await.unwrap();
     }
     proxy.until("the flood", |status| status.open_connections == 40).await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(spread(proxy.address, 1).await, "a");
 }
 
