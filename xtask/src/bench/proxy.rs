@@ -5,11 +5,12 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use serde::Deserialize;
 
+use super::daemon::binary;
 use super::report::Report;
 use crate::tidy::root;
 
 #[derive(Deserialize)]
-struct Figure {
+struct Comparison {
     name: String,
     novacron: f64,
     haproxy: f64,
@@ -17,13 +18,14 @@ struct Figure {
 
 pub fn measure(report: &mut Report) -> Result<()> {
     let cargo = Command::new(env!("CARGO"))
-        .args(["run", "--quiet", "--release", "--package", "novacron-proxy"])
+        .args(["run", "--quiet", "--package", "novacron-proxy"])
         .args(["--example", "benchmark"])
+        .env("NOVACRON_BIN", binary())
         .current_dir(root())
         .output()?;
     ensure!(cargo.status.success(), "proxy: {}", String::from_utf8_lossy(&cargo.stderr));
     for line in String::from_utf8(cargo.stdout)?.lines() {
-        let Figure { name, novacron, haproxy } = serde_json::from_str(line)?;
+        let Comparison { name, novacron, haproxy } = serde_json::from_str(line)?;
         let details = format!("{novacron:.1}; HAProxy {haproxy:.1}");
         let (what, ratio) = (format!("load balancer vs. HAProxy: {name}"), novacron / haproxy);
         if name.ends_with('%') {

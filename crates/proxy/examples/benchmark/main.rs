@@ -1,8 +1,9 @@
 //! Compares the proxy with `haproxy`, one core each, and prints one JSON line per result.
 //!
-//! It needs root, `haproxy`, `nginx`, `wrk` and `h2load`. Everything runs in a network namespace of
-//! its own, which has only a loopback interface. The arguments select parts: `http1`, `http2`,
-//! `tcp`, `memory` and `floods`; all by default.
+//! It needs root, `haproxy`, `nginx`, `wrk`, `h2load`, and the path of `novacron` in
+//! `NOVACRON_BIN`. Everything runs in a network namespace of its own, which has only a loopback
+//! interface. The arguments select parts: `http1`, `http2`, `tcp`, `memory` and `floods`; all by
+//! default.
 
 mod floods;
 mod measure;
@@ -12,9 +13,6 @@ use std::process::Command;
 
 use peers::{Kind, Testbed};
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// Each measurement alternates between the two proxies this often.
@@ -22,11 +20,6 @@ const ROUNDS: usize = 5;
 
 fn main() -> Result<()> {
     let parts: Vec<String> = std::env::args().skip(1).collect();
-    if parts == ["proxy"] {
-        // SAFETY: it takes no pointer, and touches only free memory.
-        let trim = || unsafe { libmimalloc_sys::mi_collect(true) };
-        return Ok(novacron_proxy::host::process::run(65_534, trim)?);
-    }
     // SAFETY: the call takes only flags, and this flag does not affect descriptors.
     if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {
         return Err("the benchmark needs root, to create its network namespace".into());

@@ -9,6 +9,7 @@ use crate::peers::{HTTP, HTTPS, LARGE_FILE_MIB, Proxy, TCP};
 use crate::{Result, output};
 
 const SECONDS: u32 = 3;
+const ACCESS_LOG_ENTRIES: u32 = 1000;
 
 /// The part's name, the names of its results, and the function that measures them.
 type Part = (&'static str, &'static [&'static str], fn(&Proxy) -> Result<Vec<f64>>);
@@ -93,7 +94,8 @@ pub fn idle_memory(proxy: &Proxy, count: u32) -> Result<Vec<f64>> {
         let length = stream.read(&mut response)?;
         response[..length].starts_with(b"HTTP/1.1 200").then_some(stream).ok_or("failed".into())
     };
-    let _first = open(0)?;
+    // The access log has a fixed size, so filling it is no cost of a connection.
+    (0..ACCESS_LOG_ENTRIES).try_for_each(|number| open(number).map(drop))?;
     let before = settled_bytes()?;
     let _idle = (0..count).map(open).collect::<Result<Vec<_>>>()?;
     Ok(vec![(settled_bytes()? - before) / f64::from(count)])

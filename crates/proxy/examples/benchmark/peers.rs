@@ -2,14 +2,16 @@
 
 use std::fs;
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_proxy::Instance;
-use novacron_proxy::host::process::SelfLauncher;
 use novacron_proxy::status::LogQuery;
+use novacron_proxy::{Instance, Launcher};
 use rustix::process::{Pid, Resource, Rlimit, Signal};
 use serde_json::json;
 use tempfile::TempDir;
@@ -35,6 +37,24 @@ impl Drop for Process {
     fn drop(&mut self) {
         let _already_exited = rustix::process::kill_process(Pid::from_child(&self.0), Signal::TERM);
         let _status = self.0.wait();
+    }
+}
+
+/// Runs the proxy of a `novacron` binary.
+struct Binary(PathBuf);
+
+impl Launcher for Binary {
+    fn build(&self) -> String {
+        "benchmark".to_owned()
+    }
+
+    fn launch(&self, control: UnixListener, root: &Path) -> std::io::Result<u32> {
+        let mut command = Command::new(&self.0);
+        command.args(["proxy", "--user", "65534"]).current_dir(root).stdout(Stdio::null());
+        let mut child = command.stdin(OwnedFd::from(control)).spawn()?;
+        let pid = child.id();
+        std::thread::spawn(move || child.wait());
+        Ok(pid)
     }
 }
 
@@ -145,7 +165,8 @@ impl Testbed {
                 "min_transfer_rate": 256, "ban_after": 200, "ban_for": 300,
             },
         });
-        let launcher = Arc::new(SelfLauncher { arguments: vec!["proxy".to_owned()] });
+        let binary = std::env::var_os("NOVACRON_BIN").ok_or("NOVACRON_BIN is not set")?;
+        let launcher = Arc::new(Binary(fs::canonicalize(binary)?));
         let mut instance = Instance::open(&self.directory.path().join("proxy"), launcher)?;
         instance.apply(&serde_json::from_value(config)?)?;
         let pid = instance.status(LogQuery::default())?.pid;
