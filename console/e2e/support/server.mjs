@@ -38,7 +38,7 @@ export class TestServer {
       await writeFile(file, catalogue)
       settings += `[images]\ncatalogue = "${file}"\n`
     }
-    // The block needs an nftables table in this machine's namespace, which would outlive the server.
+    // Blocking the loopback needs an nftables table on this machine, which would outlive the server.
     if (hosts === 0) settings += '[network]\nallow_loopback = true\n'
     if (settings) {
       server.settings = path.join(server.data, 'novacron.toml')

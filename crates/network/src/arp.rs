@@ -1,4 +1,4 @@
-//! Gratuitous ARP, which tells a LAN that a floating IP is now on this node.
+//! Gratuitous ARP, which announces to a LAN that a floating IP is now on this node.
 
 use std::io;
 use std::net::Ipv4Addr;

@@ -8,7 +8,7 @@
 //!                                    └── rt0 ───────────────── VXLAN: router to router
 //! ```
 //!
-//! Every node answers for the router's address. Outbound traffic crosses `rt0` to the gateway node.
+//! Every node has the router's address. Outbound traffic crosses `rt0` to the gateway node.
 //! The router maps the subnet to a block of host addresses on `up0`, and the node translates those
 //! to floating IPs or to its own address.
 //!
@@ -57,7 +57,7 @@ impl LinuxNetworks {
     /// kept from the node's loopback addresses.
     pub fn new(data_dir: &Path, guest_user: Option<GuestUser>, block_loopback: bool) -> Self {
         let dir = namespace::networks_dir(data_dir);
-        // Tells the tables and files of two daemons on one machine apart.
+        // Distinguishes the tables and files of two daemons on one machine.
         let hash = dir.as_os_str().as_encoded_bytes().iter().fold(0x811c_9dc5_u32, |hash, byte| {
             (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
         });

@@ -80,7 +80,7 @@ impl Host {
         Ok(())
     }
 
-    /// Adds the floating IPs to a link of their own; Linux answers ARP for them on every link.
+    /// Adds the floating IPs to a link of their own; Linux replies to ARP for them on any link.
     pub fn apply_addresses(&mut self, desired: &NodeNetworks, repair: bool) -> Result<()> {
         let wanted = host_rules::floating_addresses(desired);
         let before = self.addresses.take().filter(|_| !repair).unwrap_or_default();

@@ -89,7 +89,7 @@ pub(super) fn chains(
     chains
 }
 
-/// The floating IPs that this node answers for.
+/// The floating IPs that this node has.
 pub(super) fn floating_addresses(desired: &NodeNetworks) -> BTreeSet<std::net::Ipv4Addr> {
     desired.floating.iter().map(|it| it.address).chain(desired.held.keys().copied()).collect()
 }

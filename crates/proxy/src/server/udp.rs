@@ -152,7 +152,7 @@ async fn relay_responses(entry: Entry) {
             Err(_) if entry.session.is_stale() => return,
             Err(_) => continue,
             Ok(Ok(ready)) if !ready.is_error() => {}
-            // The target has answered with ICMP "port unreachable".
+            // The target has responded with ICMP "port unreachable".
             Ok(_) => {
                 let backend = connection.listener.backend.borrow();
                 return backend.record_failure(&lease.0, connection.server.now());

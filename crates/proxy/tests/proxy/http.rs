@@ -44,7 +44,7 @@ async fn large_bodies_arrive_intact_in_both_directions() {
 }
 
 #[tokio::test]
-async fn a_long_pipeline_is_answered_completely() {
+async fn a_long_pipeline_is_served_completely() {
     let target = Target::start("a").await;
     let proxy = Proxy::start("http", &[target.address], |_| {}).await;
     let requests = "GET / HTTP/1.1\r\nhost: a\r\n\r\n".repeat(500) + "GET / HTTP/1.0\r\n\r\n";

@@ -29,7 +29,7 @@ pub(super) fn measure(report: &mut Report, lab: &mut Lab) -> Result<()> {
         &["image", "import", &image.to_string_lossy(), "--name", "micro", "--pool", "shared"],
     )?;
     run(lab, &format!("address-pool create lan --range {FLOATING_IP}"))?;
-    // A closed port answers from the guest's kernel, which costs an emulated CPU the least.
+    // A closed port responds from the guest's kernel, which costs an emulated CPU the least.
     run(lab, "security-group allow web tcp:9")?;
     let network = "--network app --security-group web";
     run(
@@ -37,7 +37,7 @@ pub(super) fn measure(report: &mut Report, lab: &mut Lab) -> Result<()> {
         &format!("launch micro web --cpus 1 --memory 192MiB --pool shared --ha restart {network}"),
     )?;
     run(lab, "floating-ip attach web")?;
-    wait_for_answer(lab)?;
+    wait_for_response(lab)?;
     let mut beyond = Vec::new();
     for _ in 0..MIGRATIONS {
         beyond.push(migration_loss(lab)?);
@@ -55,19 +55,19 @@ fn show(lab: &Lab, node: &str, kind: &str, name: &str) -> Result<Value> {
     Ok(serde_json::from_str(&lab.run(node, &[kind, "show", name, "-o", "json"])?)?)
 }
 
-/// Whether the guest answers a SYN. Call it inside [`OUTSIDE`].
-fn answers() -> bool {
+/// Whether the guest responds a SYN. Call it inside [`OUTSIDE`].
+fn responds() -> bool {
     let result = TcpStream::connect_timeout(&SocketAddr::from((FLOATING_IP, 9)), PROBE_TIMEOUT);
     std::thread::sleep(PROBE_PAUSE);
     result.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
-fn wait_for_answer(lab: &Lab) -> Result<Instant> {
+fn wait_for_response(lab: &Lab) -> Result<Instant> {
     let deadline = Instant::now() + TIMEOUT;
-    let mut attempts = std::iter::repeat_with(answers).take_while(|_| Instant::now() < deadline);
+    let mut attempts = std::iter::repeat_with(responds).take_while(|_| Instant::now() < deadline);
     ensure!(
-        lab.enter(OUTSIDE, || Ok(attempts.any(|answered| answered)))?,
-        "the guest never answered"
+        lab.enter(OUTSIDE, || Ok(attempts.any(|responded| responded)))?,
+        "the guest never responded"
     );
     Ok(Instant::now())
 }
@@ -79,7 +79,7 @@ fn migration_loss(lab: &Lab) -> Result<f64> {
         let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
         loop {
             let is_done = done.load(Ordering::Relaxed);
-            if answers() || last.elapsed() > TIMEOUT {
+            if responds() || last.elapsed() > TIMEOUT {
                 (longest, last) = (longest.max(last.elapsed()), Instant::now());
                 if is_done {
                     return Ok(longest);
@@ -102,7 +102,7 @@ fn migration_loss(lab: &Lab) -> Result<f64> {
     Ok((silence.as_secs_f64() * 1000.0 - downtime).max(0.0))
 }
 
-/// Seconds from the restarted guest's first answer on its own node until its floating IP answers.
+/// Seconds from the restarted guest's first response on its node until its floating IP responds.
 fn failover_delay(lab: &mut Lab) -> Result<f64> {
     let network = show(lab, "a", "network", "app")?;
     let lost = network["status"]["gateway"]["node"].as_str().context("there is no gateway")?;
@@ -130,9 +130,9 @@ fn failover_delay(lab: &mut Lab) -> Result<f64> {
         .enter(&node, connect)
         .is_err_and(|it| it.kind() == std::io::ErrorKind::ConnectionRefused)
     {
-        ensure!(Instant::now() < deadline, "the restarted guest never answered");
+        ensure!(Instant::now() < deadline, "the restarted guest never responded");
         std::thread::sleep(PROBE_PAUSE);
     }
     let up = Instant::now();
-    Ok(wait_for_answer(lab)?.duration_since(up).as_secs_f64())
+    Ok(wait_for_response(lab)?.duration_since(up).as_secs_f64())
 }

@@ -161,7 +161,7 @@ fn guests_on_a_bridge_get_lan_addresses_and_reach_each_other() {
     let (web, db) = (address(&lan, &daemon, "web"), address(&lan, &daemon, "db"));
     assert_ne!(web, db);
     assert!(daemon.run(&["list"]).contains(&web));
-    assert!(lan.reaches(&web) && lan.reaches(&db), "both answer across the bridge");
+    assert!(lan.reaches(&web) && lan.reaches(&db), "both respond across the bridge");
 
     // The guest's own view, from its serial console. It has the bridge's MTU.
     let message =
@@ -228,7 +228,7 @@ fn a_removed_bridge_is_reported_and_the_nic_reconnects_when_it_returns() {
     let plugged = |vm: &Value| vm["status"]["runtime"]["nics"][0]["unplugged"].is_null();
     let vm = daemon.vm_until("web", "plugged in again", plugged);
     assert_eq!(pid_of(&vm), pid, "the same guest");
-    eventually("the guest to answer again", || lan.reaches(&web));
+    eventually("the guest to respond again", || lan.reaches(&web));
     let events = daemon.json(&["events"]);
     let texts: Vec<&str> =
         events.as_array().unwrap().iter().filter_map(|event| event["text"].as_str()).collect();
@@ -259,7 +259,7 @@ fn taps_live_as_long_as_their_guests_across_daemon_crashes() {
     assert_ne!(lan.taps(), taps);
     daemon.up();
     eventually("the adopted guest's tap to be back in the bridge", || lan.taps() == taps);
-    eventually("the guest to answer again", || lan.reaches(&web));
+    eventually("the guest to respond again", || lan.reaches(&web));
 
     // A guest that dies while the daemon is down leaves no tap.
     let pid = pid_of(&daemon.vm("web"));
@@ -291,7 +291,7 @@ fn a_link_that_is_not_a_bridge_is_refused() {
     let lan = Lan::new();
     let daemon = lan.daemon();
     daemon.run(&["network", "create", "wire", "--bridge", "up0"]);
-    let network = daemon.until(&["network", "show", "wire"], "looked at", |network| {
+    let network = daemon.until(&["network", "show", "wire"], "a report", |network| {
         network["status"]["state"] == "failed"
     });
     assert_eq!(network["status"]["reason"], "\"up0\" is not a Linux bridge on node \"a\"");

@@ -69,16 +69,16 @@ impl Site {
         attached["spec"]["address"].as_str().unwrap().parse().unwrap()
     }
 
-    /// Like [`ask`], from a node or from [`OUTSIDE`].
-    pub fn ask_from(&mut self, node: &str, address: IpAddr, port: u16) -> Option<String> {
+    /// Like [`probe`], from a node or from [`OUTSIDE`].
+    pub fn probe_from(&mut self, node: &str, address: IpAddr, port: u16) -> Option<String> {
         self.lab().enter(node, || greeting(address, port)).ok()
     }
 
-    pub fn wait_for_answer(&mut self, node: &str, address: IpAddr, port: u16) -> String {
+    pub fn wait_for_greeting(&mut self, node: &str, address: IpAddr, port: u16) -> String {
         let lab = &*self.lab();
-        let ask = || lab.enter(node, || greeting(address, port));
-        eventually(&format!("an answer from {address}:{port} to {node}"), || ask().is_ok());
-        ask().unwrap()
+        let probe = || lab.enter(node, || greeting(address, port));
+        eventually(&format!("a greeting from {address}:{port} to {node}"), || probe().is_ok());
+        probe().unwrap()
     }
 }
 
@@ -86,7 +86,7 @@ pub fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
-/// Answers every connection with `NAME sees CLIENT_ADDRESS`, until the test ends.
+/// Greets every connection with `NAME sees CLIENT_ADDRESS`, until the test ends.
 pub fn greet(listener: TcpListener, name: &'static str) {
     std::thread::spawn(move || {
         while let Ok((mut stream, client)) = listener.accept() {
@@ -108,14 +108,16 @@ fn greeting(address: IpAddr, port: u16) -> Result<String> {
 }
 
 /// The greeting of a server, or `None` if no connection is established.
-pub fn ask(from: &StandInGuest, address: impl Into<IpAddr>, port: u16) -> Option<String> {
+pub fn probe(from: &StandInGuest, address: impl Into<IpAddr>, port: u16) -> Option<String> {
     let address = address.into();
     from.netns.enter(|| greeting(address, port)).ok()
 }
 
-/// Waits until a server answers, and returns its greeting.
-pub fn answer(from: &StandInGuest, address: impl Into<IpAddr>, port: u16) -> String {
+/// Waits until a server responds, and returns its greeting.
+pub fn wait_for_reply(from: &StandInGuest, address: impl Into<IpAddr>, port: u16) -> String {
     let address = address.into();
-    eventually(&format!("an answer from {address}:{port}"), || ask(from, address, port).is_some());
-    ask(from, address, port).unwrap()
+    eventually(&format!("a greeting from {address}:{port}"), || {
+        probe(from, address, port).is_some()
+    });
+    probe(from, address, port).unwrap()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use novacron_lab::StandInGuest;
 
-use super::fixture::{OUTSIDE, Site, answer, ask, greet, serve, words};
+use super::fixture::{OUTSIDE, Site, greet, probe, serve, wait_for_reply, words};
 use crate::support::daemon::{Daemon, TIMEOUT, eventually, state_of};
 
 /// Receives datagrams on port 9.
@@ -40,8 +40,8 @@ fn tenants_with_the_same_subnet_exchange_no_packet() {
     let blue_db = site.guest(&blue, "db", "b", "--ip 10.10.0.6");
     serve(&red_db.netns, 80, "red");
     serve(&blue_db.netns, 80, "blue");
-    assert_eq!(answer(&red_web, red_db.address, 80), "red sees 10.10.0.5");
-    assert_eq!(answer(&blue_web, blue_db.address, 80), "blue sees 10.10.0.5");
+    assert_eq!(wait_for_reply(&red_web, red_db.address, 80), "red sees 10.10.0.5");
+    assert_eq!(wait_for_reply(&blue_web, blue_db.address, 80), "blue sees 10.10.0.5");
 
     let inbox = sink(&red_db);
     let field =
@@ -68,7 +68,10 @@ fn tenants_with_the_same_subnet_exchange_no_packet() {
     });
 
     greet(site.lab().enter(OUTSIDE, || TcpListener::bind("0.0.0.0:80")).unwrap(), "outside");
-    assert!(answer(&red_db, Ipv4Addr::new(10, 89, 0, 4), 80).starts_with("outside sees 10.89.0."));
+    assert!(
+        wait_for_reply(&red_db, Ipv4Addr::new(10, 89, 0, 4), 80)
+            .starts_with("outside sees 10.89.0.")
+    );
     for node in 1..=3 {
         let address = Ipv4Addr::new(10, 89, 0, node);
         let connects = red_db.netns.enter(|| {
@@ -99,7 +102,7 @@ fn security_groups_decide_as_the_check_says() {
     let agree = |site: &Site, port: u16, expected: [bool; 3]| {
         for ((name, guest), passes) in guests.iter().zip(expected) {
             let what = format!("{name} to port {port} to be {passes}");
-            eventually(&what, || ask(guest, db.address, port).is_some() == passes);
+            eventually(&what, || probe(guest, db.address, port).is_some() == passes);
             let check = site.api.cli(&words(&format!("network check {name} db --port {port}")));
             assert_eq!(check.status.success(), passes, "{what}");
         }
@@ -107,8 +110,8 @@ fn security_groups_decide_as_the_check_says() {
     agree(&site, 5432, [true, true, false]);
     agree(&site, 6000, [false, false, false]);
     let ipv6: IpAddr = db.port["spec"]["ipv6"].as_str().unwrap().parse().unwrap();
-    assert!(answer(&guests[1].1, ipv6, 5432).starts_with("db sees fd10::"));
-    assert_eq!(ask(&guests[2].1, ipv6, 5432), None);
+    assert!(wait_for_reply(&guests[1].1, ipv6, 5432).starts_with("db sees fd10::"));
+    assert_eq!(probe(&guests[2].1, ipv6, 5432), None);
 
     site.run("security-group allow db tcp:6000-6010:from=10.10.0.0/24");
     agree(&site, 6000, [true, true, true]);
@@ -129,10 +132,10 @@ fn a_filtered_bridge_network_applies_security_groups_and_its_address_blocks() {
     let web = site.guest("default", "web", "a", "--ip 10.20.0.5 --security-group web");
     serve(&web.netns, 80, "web");
     serve(&web.netns, 81, "web");
-    assert_eq!(site.wait_for_answer("a", web.address.into(), 80), "web sees 10.20.0.1");
-    assert_eq!(site.ask_from("a", web.address.into(), 81), None);
+    assert_eq!(site.wait_for_greeting("a", web.address.into(), 80), "web sees 10.20.0.1");
+    assert_eq!(site.probe_from("a", web.address.into(), 81), None);
     greet(site.lab().enter("a", || TcpListener::bind("10.20.0.1:80")).unwrap(), "lan");
-    assert_eq!(answer(&web, Ipv4Addr::new(10, 20, 0, 1), 80), "lan sees 10.20.0.5");
+    assert_eq!(wait_for_reply(&web, Ipv4Addr::new(10, 20, 0, 1), 80), "lan sees 10.20.0.5");
 
     // A NIC without an address of its own, as for DHCP.
     let patch = r#"curl -sf --unix-socket $NOVACRON_DATA_DIR/api.sock -X PATCH \
@@ -209,7 +212,7 @@ fn a_guest_cannot_pose_as_the_dns_forwarder_to_reach_a_node() {
         (node, site.lab().enter(node, || UdpSocket::bind((SERVICE, 53))).unwrap())
     });
     greet(site.lab().enter(OUTSIDE, || TcpListener::bind("0.0.0.0:80")).unwrap(), "outside");
-    let round_trip = || answer(&web, Ipv4Addr::new(10, 89, 0, 4), 80);
+    let round_trip = || wait_for_reply(&web, Ipv4Addr::new(10, 89, 0, 4), 80);
     round_trip();
     web.netns.run("ip address add 172.16.0.5 dev eth0").unwrap();
     for source in ["10.10.0.5", "172.16.0.5"] {

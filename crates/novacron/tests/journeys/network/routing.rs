@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use novacron_lab::StandInGuest;
 
-use super::fixture::{OUTSIDE, SUBNET, Site, answer, ask, greet, serve, words};
+use super::fixture::{OUTSIDE, SUBNET, Site, greet, probe, serve, wait_for_reply, words};
 use crate::support::daemon::{eventually, list_dir, processes, signal};
 
 const OUTSIDE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 89, 0, 4);
@@ -68,23 +68,23 @@ fn floating_ips_and_forwards_lead_to_their_vms() {
     serve(&web.netns, 80, "web");
     serve(&db.netns, 80, "db");
     let address = site.floating_ip("default", "web");
-    assert_eq!(site.wait_for_answer(OUTSIDE, address, 80), "web sees 10.89.0.4");
-    assert_eq!(answer(&web, OUTSIDE_ADDRESS, 80), format!("outside sees {address}"));
-    assert!(answer(&db, address, 80).starts_with("web sees"));
-    assert_eq!(answer(&web, address, 80), format!("web sees {address}"));
-    assert_eq!(site.ask_from(OUTSIDE, address, 7600), None, "the gateway's own API");
+    assert_eq!(site.wait_for_greeting(OUTSIDE, address, 80), "web sees 10.89.0.4");
+    assert_eq!(wait_for_reply(&web, OUTSIDE_ADDRESS, 80), format!("outside sees {address}"));
+    assert!(wait_for_reply(&db, address, 80).starts_with("web sees"));
+    assert_eq!(wait_for_reply(&web, address, 80), format!("web sees {address}"));
+    assert_eq!(site.probe_from(OUTSIDE, address, 7600), None, "the gateway's own API");
 
     site.run("floating-ip set web --forward 2222:db:80");
-    assert_eq!(site.wait_for_answer(OUTSIDE, address, 2222), "db sees 10.89.0.4");
+    assert_eq!(site.wait_for_greeting(OUTSIDE, address, 2222), "db sees 10.89.0.4");
     site.run("floating-ip detach web");
     let lab = &*site.lab();
     let connect = || TcpStream::connect_timeout(&(address, 80).into(), Duration::from_secs(1));
     eventually("the detached address to close", || lab.enter(OUTSIDE, connect).is_err());
     site.run("floating-ip attach db web");
-    assert_eq!(site.wait_for_answer(OUTSIDE, address, 80), "db sees 10.89.0.4");
+    assert_eq!(site.wait_for_greeting(OUTSIDE, address, 80), "db sees 10.89.0.4");
 
     let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    assert!(site.wait_for_answer("b", loopback, 8080).starts_with("db sees 198.19."));
+    assert!(site.wait_for_greeting("b", loopback, 8080).starts_with("db sees 198.19."));
     let health = site
         .lab()
         .shell(OUTSIDE, "curl -sk --noproxy '*' -w %{http_code} https://10.89.0.2:7600/healthz");
@@ -105,14 +105,16 @@ fn traffic_outlives_daemons_and_the_gateway() {
     let (_, neighbour) = guests.iter().find(|(node, _)| *node == gateway).unwrap();
     serve(&web.netns, 80, "web");
     let address = site.floating_ip("default", survivor);
-    site.wait_for_answer(OUTSIDE, address, 80);
-    answer(neighbour, web.address, 80);
+    site.wait_for_greeting(OUTSIDE, address, 80);
+    wait_for_reply(neighbour, web.address, 80);
 
     for node in ["a", "b", "c"] {
         site.lab().kill(node).unwrap();
     }
-    assert!(ask(neighbour, web.address, 80).is_some() && ask(web, OUTSIDE_ADDRESS, 80).is_some());
-    assert!(site.ask_from(OUTSIDE, address, 80).is_some());
+    assert!(
+        probe(neighbour, web.address, 80).is_some() && probe(web, OUTSIDE_ADDRESS, 80).is_some()
+    );
+    assert!(site.probe_from(OUTSIDE, address, 80).is_some());
     let data = site.lab().data(survivor).display().to_string();
     let holders = processes(&[&data, "namespace-holder"]);
     for node in ["a", "b", "c"] {
@@ -121,7 +123,7 @@ fn traffic_outlives_daemons_and_the_gateway() {
     for node in ["a", "b", "c"] {
         site.lab().ready(node).unwrap();
     }
-    assert!(ask(neighbour, web.address, 80).is_some());
+    assert!(probe(neighbour, web.address, 80).is_some());
     assert_eq!(processes(&[&data, "namespace-holder"]), holders, "the namespace was adopted");
 
     let observer = site.cluster.node(survivor);
@@ -138,8 +140,8 @@ fn traffic_outlives_daemons_and_the_gateway() {
     for flow in &flows {
         wait_for_echo(flow, (OUTSIDE_ADDRESS, 7));
     }
-    assert_eq!(answer(web, OUTSIDE_ADDRESS, 80), format!("outside sees {address}"));
-    assert_eq!(site.wait_for_answer(OUTSIDE, address, 80), "web sees 10.89.0.4");
+    assert_eq!(wait_for_reply(web, OUTSIDE_ADDRESS, 80), format!("outside sees {address}"));
+    assert_eq!(site.wait_for_greeting(OUTSIDE, address, 80), "web sees 10.89.0.4");
 }
 
 #[test]
@@ -156,15 +158,15 @@ fn drift_is_repaired_and_deletion_leaves_nothing() {
     serve(&web.netns, 80, "web");
     serve(&web.netns, 81, "web");
     let address = site.floating_ip("default", "web");
-    site.wait_for_answer(OUTSIDE, address, 80);
+    site.wait_for_greeting(OUTSIDE, address, 80);
 
     let data = site.lab().data("a").display().to_string();
     site.lab().shell_at_port(&web.port, "nft flush ruleset; ip link delete vx0").unwrap();
     for pid in processes(&[&data, "/networks/"]) {
         signal(pid, rustix::process::Signal::KILL);
     }
-    assert!(answer(&client, web.address, 80).starts_with("web sees"));
-    assert_eq!(ask(&client, web.address, 81), None);
+    assert!(wait_for_reply(&client, web.address, 80).starts_with("web sees"));
+    assert_eq!(probe(&client, web.address, 81), None);
     eventually("DNS", || web.netns.run("busybox nslookup -type=a client 10.10.0.1").is_ok());
 
     site.run("floating-ip delete web --yes");

@@ -105,7 +105,7 @@ fn user_networks_reach_no_port_and_tenants_not_the_loopback() {
     let private = site.guest(&tenant, "db", "a", "");
     super::fixture::serve(&private.netns, 9000, "private");
     let host_address = private.port["spec"]["host_address"].as_str().unwrap();
-    site.wait_for_answer("a", host_address.parse().unwrap(), 9000);
+    site.wait_for_greeting("a", host_address.parse().unwrap(), 9000);
     for (project, expected) in [("default", "loopback sees 127.0.0.1"), (tenant.as_str(), "")] {
         import(&site, project);
         site.run(&format!("--project {project} launch micro web {SMALL} --node-label host=a"));

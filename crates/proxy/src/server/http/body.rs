@@ -1,4 +1,4 @@
-//! Request and response bodies. They tell the connection when the proxy waits for the client.
+//! Request and response bodies. They notify the connection when the proxy waits for the client.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -29,7 +29,7 @@ fn data_length(frame: &NextFrame) -> Option<usize> {
 /// The state of a request's body, as the request's handler sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Upload {
-    /// It has made progress since the handler last looked, or waits for the client.
+    /// It has made progress since the handler last checked, or waits for the client.
     Active,
     /// It has ended, or waits for the target.
     Quiet,

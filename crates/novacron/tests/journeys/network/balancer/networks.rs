@@ -63,7 +63,7 @@ fn tenants_use_one_port_on_all_addresses_and_on_a_floating_ip() {
     site.run(&format!("--project {red} lb deny shop 0.0.0.0/0"));
     let web = site.guest(&red, "web", "a", "--port 0.0.0.0:8081:80");
     serve(&web.netns, 80, "red");
-    assert!(site.wait_for_answer(OUTSIDE, [10, 89, 0, 1].into(), 8081).starts_with("red sees"));
+    assert!(site.wait_for_greeting(OUTSIDE, [10, 89, 0, 1].into(), 8081).starts_with("red sees"));
     for port in [8080, 8081] {
         let response = site.lab().enter(OUTSIDE, || get(&format!("{address}:{port}"), "/"));
         assert!(response.unwrap().ends_with("no healthy target\n"));
