@@ -21,9 +21,12 @@ const VRRP_MACS: &str = "00:00:5e:00:01:00-00:00:5e:00:02:ff";
 /// Lets a migrated guest continue its TCP connections. It cannot open one: see [`ESSENTIAL`].
 pub(super) const CONTINUE_TCP: &str = "tcp flags & (syn | ack) == ack accept";
 /// Passes security groups in both directions. A SYN is always checked against the rules.
-/// 0x8035 is RARP, with which QEMU announces a migrated guest.
+/// 0x8035 is RARP, with which QEMU announces a migrated guest. Only the router sends fragments
+/// through these rules, and the first one decides, because the others have no ports.
 const ESSENTIAL: &str = "meta mark 1 tcp flags & (syn | ack) != syn accept
     meta mark 1 meta l4proto != tcp accept
+    ip frag-off & 0x1fff != 0 accept
+    frag frag-off != 0 accept
     ether type { arp, 0x8035 } accept
     icmpv6 type { 130-136, 143 } accept";
 /// DHCP replies, router advertisements and redirects.

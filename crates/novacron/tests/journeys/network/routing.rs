@@ -196,3 +196,17 @@ fn a_bandwidth_limit_drops_what_exceeds_it() {
     // The first second's worth passes as a burst. A slow machine only takes longer.
     assert!(count == TOTAL && started.elapsed().as_secs() >= 2, "{:?}", started.elapsed());
 }
+
+#[test]
+fn a_fragmented_datagram_passes_a_security_group_through_a_floating_ip() {
+    let mut site = site_with_network();
+    site.run("security-group create web --allow udp:7");
+    let web = site.guest("default", "web", "a", "--security-group web");
+    let (address, server) = (site.floating_ip("default", "web"), udp_socket(&web, 7));
+    let client = site.lab().enter(OUTSIDE, || UdpSocket::bind("0.0.0.0:0")).unwrap();
+    server.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+    eventually("the whole datagram", || {
+        client.send_to(&[0; 4000], (address, 7)).is_ok()
+            && server.recv(&mut [0; 4096]).is_ok_and(|length| length == 4000)
+    });
+}
