@@ -151,7 +151,8 @@ fn translation(desired: &NodeNetworks) -> Vec<String> {
         vec![format!("oifname {uplinks} ct mark & {FORWARDED} != 0 snat ip to {HOST_ADDRESS}")];
     source
         .extend(whole.iter().map(|it| format!("ip saddr {} snat ip to {}", it.target, it.address)));
-    source.push(format!("iifname {uplinks} oifname {uplinks} snat ip to {HOST_ADDRESS}"));
+    // Not the node's address, which security groups trust as that of load balancers.
+    source.push(format!("iifname {uplinks} oifname {uplinks} snat ip to ct original ip daddr"));
     source.push(format!("iifname {uplinks} masquerade"));
     vec![
         base_chain("external", "nat hook prerouting priority -101", &external),

@@ -70,7 +70,7 @@ fn floating_ips_and_forwards_lead_to_their_vms() {
     let address = site.floating_ip("default", "web");
     assert_eq!(site.wait_for_greeting(OUTSIDE, address, 80), "web sees 10.89.0.4");
     assert_eq!(wait_for_reply(&web, OUTSIDE_ADDRESS, 80), format!("outside sees {address}"));
-    assert!(wait_for_reply(&db, address, 80).starts_with("web sees"));
+    assert_eq!(wait_for_reply(&db, address, 80), format!("web sees {address}"));
     assert_eq!(wait_for_reply(&web, address, 80), format!("web sees {address}"));
     assert_eq!(site.probe_from(OUTSIDE, address, 7600), None, "the gateway's own API");
 
