@@ -42,7 +42,7 @@ pub(super) struct Connection {
     pub client: Cell<SocketAddr>,
     /// Absent until a trusted proxy has named the client.
     pub permit: RefCell<Option<Permit>>,
-    /// Used only while `write_blocked` is set, when the socket is open.
+    /// Used only during a request or a blocked write, when the socket is open.
     descriptor: RawFd,
     phase: Cell<Phase>,
     /// Ticks since the phase began or the last activity.
@@ -149,6 +149,9 @@ impl Connection {
         self.quiet.set(self.quiet.get().saturating_add(1));
         self.cancelled.set(self.cancelled.get().saturating_sub(CANCELS_PER_TICK));
         let exceeds = |seconds: u64| u64::from(self.quiet.get()) * TICK > seconds * 1000;
+        if self.phase.get() == Phase::Http && self.transfer.sent.get() > 0 && !self.is_idle() {
+            self.quiet.set(0);
+        }
         let is_expired = match self.phase.get() {
             // Browsers open connections that they may never use.
             Phase::New => exceeds(limits.header_timeout),
@@ -159,7 +162,7 @@ impl Connection {
                 if let Some(violation) = self.check_transfer_rates(limits) {
                     return self.reject(violation);
                 }
-                self.is_idle() && exceeds(limits.idle_timeout)
+                (self.is_idle() && exceeds(limits.idle_timeout)) || self.is_abandoned(limits)
             }
             Phase::Tunnel => exceeds(limits.tunnel_timeout),
             Phase::Udp => exceeds(limits.idle_timeout),
@@ -171,6 +174,17 @@ impl Connection {
         {
             waker.wake();
         }
+    }
+
+    /// Whether the client has closed its side, and its response has been silent for a while. A
+    /// closed socket looks like a half-closed one until the proxy writes to it.
+    fn is_abandoned(&self, limits: &Protection) -> bool {
+        let silence = u64::from(self.quiet.get()) * TICK;
+        silence > 0
+            && silence.is_multiple_of(limits.header_timeout * 1000)
+            && self.requests.get() > 0
+            && !self.transfer.write_blocked.get()
+            && has_hung_up(self.descriptor)
     }
 
     fn check_transfer_rates(&self, limits: &Protection) -> Option<Violation> {
@@ -192,6 +206,12 @@ impl Connection {
         let lag = update_lag(&transfer.read_lag, is_stalled, read, rate);
         (lag > limits.idle_timeout * 1000).then_some(Violation::SlowRead)
     }
+}
+
+fn has_hung_up(descriptor: RawFd) -> bool {
+    let mut entry = libc::pollfd { fd: descriptor, events: libc::POLLRDHUP, revents: 0 };
+    // SAFETY: the call reads and writes one entry, and does not block.
+    unsafe { libc::poll(&raw mut entry, 1, 0) > 0 }
 }
 
 fn unacknowledged_bytes(descriptor: RawFd) -> u32 {

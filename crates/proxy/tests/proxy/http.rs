@@ -279,3 +279,30 @@ async fn a_truncated_response_does_not_look_complete() {
     }
     assert!(!get(proxy.address, "/", "").await.ends_with("0\r\n\r\n"));
 }
+
+#[tokio::test]
+async fn an_event_stream_is_not_buffered_and_ends_when_its_client_has_left() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let short = |config: &mut serde_json::Value| config["protection"]["header_timeout"] = json!(1);
+    let proxy = Proxy::start("http", &[listener.local_addr().unwrap()], short).await;
+    let mut client = connect(proxy.address).await;
+    client.write_all(b"GET /events HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
+    let mut target = listener.accept().await.unwrap().0;
+    read_until(&mut target, "\r\n\r\n").await;
+    target.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n").await.unwrap();
+    for pause in [0, 1500] {
+        tokio::time::sleep(std::time::Duration::from_millis(pause)).await;
+        target.write_all(b"5\r\nevent\r\n").await.unwrap();
+        read_until(&mut client, "event\r\n").await;
+    }
+    drop(client);
+    assert_eq!(read_to_end(&mut target).await, "");
+}
+
+#[tokio::test]
+async fn a_304_with_a_length_does_not_stall_the_connection() {
+    let target = abrupt_target("HTTP/1.1 304 Not Modified\r\ncontent-length: 9\r\n\r\n").await;
+    let proxy = Proxy::start("http", &[target], |_| {}).await;
+    let both = raw(proxy.address, "GET / HTTP/1.1\r\nhost: a\r\n\r\nGET / HTTP/1.0\r\n\r\n").await;
+    assert_eq!(both.matches(" 304 ").count(), 2, "{both}");
+}
