@@ -13,6 +13,7 @@ mod host_disk;
 mod host_kernel;
 mod micro;
 mod run;
+mod xen;
 
 use std::env;
 use std::fmt::Write as _;
@@ -43,6 +44,8 @@ pub enum Guest {
     /// The test host's root disk, which is the Debian guest with QEMU: a qcow2 disk.
     #[value(name = "hostdisk")]
     HostDisk,
+    /// Xen, its tools and a guest for it, for the test host: a directory.
+    Xen,
 }
 
 impl Guest {
@@ -52,6 +55,7 @@ impl Guest {
             Self::Debian => "debian",
             Self::HostKernel => "hostkernel",
             Self::HostDisk => "hostdisk",
+            Self::Xen => "xen",
         }
     }
 
@@ -61,6 +65,7 @@ impl Guest {
             Self::Debian => format!("debian-{key}.qcow2"),
             Self::HostKernel => format!("hostkernel-{key}"),
             Self::HostDisk => format!("hostdisk-{key}.qcow2"),
+            Self::Xen => format!("xen-{key}"),
         }
     }
 
@@ -70,6 +75,7 @@ impl Guest {
             Self::Debian => debian::recipe(),
             Self::HostKernel => host_kernel::RECIPE.to_vec(),
             Self::HostDisk => host_disk::recipe(),
+            Self::Xen => xen::recipe(),
         }
     }
 
@@ -79,6 +85,7 @@ impl Guest {
             Self::Debian => debian::build(work, out, &[]),
             Self::HostKernel => host_kernel::build(work, out),
             Self::HostDisk => host_disk::build(work, out),
+            Self::Xen => xen::build(work, out),
         }
     }
 }

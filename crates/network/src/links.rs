@@ -118,6 +118,22 @@ impl Links {
         Ok(Tap { fd, mtu: bridge.mtu, more_queues, vhost: Vec::new() })
     }
 
+    /// Makes the link `name` of the host, which a hypervisor created and which is down, the tap of
+    /// a port: renames it, moves it into this namespace and attaches it.
+    pub async fn adopt(&self, host: &Self, name: &str, port: &Port<'_>) -> Result<()> {
+        let missing = || Error::unavailable(format!("link \"{name}\" does not exist"));
+        let index = host.find(name).await?.ok_or_else(missing)?.index;
+        let own = LinkUnspec::new_with_index(index).name(port.link_name()).alias(port.alias());
+        host.set(own.build(), name).await?;
+        if let Some(namespace) = self.namespace.descriptor() {
+            let moved = LinkUnspec::new_with_index(index).setns_by_fd(namespace).build();
+            host.set(moved, name).await?;
+        }
+        let link = self.find_own_tap(port).await?.ok_or_else(missing)?;
+        self.disable_ipv6(link.index).await;
+        self.attach(port).await
+    }
+
     /// Returns whether a live guest's tap is attached to its bridge.
     pub async fn link_state(&self, port: &Port<'_>) -> Result<NicLink> {
         let Some(link) = self.find_own_tap(port).await? else {

@@ -41,7 +41,7 @@ impl Namespace {
         File::open(path).map(|file| Self(Some(file)))
     }
 
-    fn descriptor(&self) -> Option<RawFd> {
+    pub(crate) fn descriptor(&self) -> Option<RawFd> {
         self.0.as_ref().map(AsRawFd::as_raw_fd)
     }
 

@@ -44,6 +44,8 @@ pub struct Config {
     #[serde(default)]
     pub qemu: Qemu,
     #[serde(default)]
+    pub xen: crate::xen::Settings,
+    #[serde(default)]
     pub network: crate::network::Settings,
     #[serde(default)]
     pub acme: crate::proxy::AcmeSettings,

@@ -39,6 +39,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     })
     .await;
     findings.extend(crate::network::findings());
+    crate::xen::update_findings(&config.xen, &mut findings).await;
     if let Err(error) = print_findings(globals.output, &findings) {
         eprintln!("novacron: {error}");
         return ExitCode::FAILURE;

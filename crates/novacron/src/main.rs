@@ -26,6 +26,7 @@ mod server;
 mod services;
 mod state;
 mod watchdog;
+mod xen;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -29,7 +29,11 @@ pub async fn start_agent(
     store: &Arc<dyn Store>,
 ) -> Result<AgentHandle> {
     let mut host = host_facts(Hardware::probe());
-    let drivers = crate::drivers::open(config, data, &mut host.remarks).await?;
+    let drivers = if config.xen.enabled {
+        crate::xen::open(&config.xen, data, &mut host).await?
+    } else {
+        crate::drivers::open(config, data, &mut host.remarks).await?
+    };
     let network = crate::network::driver(config, data, drivers.guest_user, &mut host.remarks);
     let AgentDeps { node, neighbours, lessor, secrets } = deps;
     let limits = Limits { virtual_size: config.images.max_virtual_size, ..Limits::default() };

@@ -34,6 +34,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("novacron-raft-sim", 3),
     ("novacron-driver-qemu", 3),
     ("novacron-driver-sim", 3),
+    ("novacron-driver-xen", 3),
     ("novacron-leader", 4),
     ("novacron-sim", 4),
     ("novacron-cluster", 5),

@@ -13,4 +13,5 @@ pub mod presets;
 pub mod profiles;
 pub mod qemu_crash;
 pub mod rename;
+pub mod xen;
 pub mod yaml_limits;

@@ -35,6 +35,9 @@ pub struct TestHostConfig {
     /// The directory from `cargo xtask guest hostkernel`.
     pub kernel: PathBuf,
     pub root: RootFs,
+    /// The directory from `cargo xtask guest xen`. With it, the kernel runs as the dom0 of Xen and
+    /// gets half of the memory. It needs [`RootFs::Outer`].
+    pub xen: Option<PathBuf>,
     pub cpus: u32,
     pub memory_mib: u32,
     /// Kernel modules to load at boot. Commands can load others with `modprobe`.
@@ -53,6 +56,7 @@ impl TestHostConfig {
         Self {
             kernel,
             root,
+            xen: None,
             cpus: 1,
             memory_mib: 3072,
             modules: ["kvm_amd", "tun", "bridge"].map(String::from).into(),
@@ -132,6 +136,10 @@ impl TestHost {
         let booted = qemu.wait_for_reply("boot", self.config.timeout);
         booted.map_err(|error| self.explain("the test host did not boot", &error, ""))?;
         self.qemu = Some(qemu);
+        if let Some(xen) = &self.config.xen {
+            let xen = xen.canonicalize()?;
+            self.run(&format!("xen='{}'\n{}", xen.display(), include_str!("test_host/xen")))?;
+        }
         Ok(())
     }
 

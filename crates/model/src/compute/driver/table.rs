@@ -17,6 +17,7 @@ const CONTAINERS: &[C] = &[
 
 const XEN: &[C] = &[
     C::Pause,
+    C::Reset,
     C::Logs,
     C::Console,
     C::Metrics,
@@ -26,6 +27,7 @@ const XEN: &[C] = &[
     C::Images,
     C::CloudInit,
     C::BridgeNetworks,
+    C::ManagedNetworks,
 ];
 
 const VSPHERE: &[C] =

@@ -19,6 +19,9 @@ pub const QEMU_LOG: &str = "qemu.log";
 /// `-no-reboot`, a failed boot is reported at once.
 const KERNEL_ARGS: &str = "console=ttyS0 quiet no_timer_check panic=-1 mitigations=off";
 
+/// Like [`KERNEL_ARGS`], for Xen.
+const XEN_ARGS: &str = "console=com1 no_timer_check spec-ctrl=no xpti=no pv-l1tf=no";
+
 /// Disables the services of the Debian guest that need a network or a cloud-init disk.
 const SYSTEMD_ARGS: &str = "cloud-init=disabled systemd.hostname=test-host \
     systemd.mask=ssh.service systemd.mask=systemd-resolved.service \
@@ -94,8 +97,16 @@ fn command(config: &TestHostConfig) -> Result<Command> {
     // The `max` CPU emulates AMD-V, so `kvm_amd` works whatever the real CPU is.
     qemu.args(["-machine", "q35", "-accel", "tcg", "-cpu", "max"]);
     qemu.args(["-smp", &config.cpus.to_string(), "-m", &config.memory_mib.to_string()]);
-    qemu.arg("-kernel").arg(kernel.join("vmlinuz")).arg("-initrd").arg(kernel.join("initrd"));
-    qemu.args(["-append", &kernel_args(config), "-serial", &format!("file:{CONSOLE_LOG}")]);
+    if let Some(xen) = &config.xen {
+        qemu.arg("-kernel").arg(xen.canonicalize()?.join("xen"));
+        let memory = config.memory_mib / 2;
+        qemu.args(["-append", &format!("{XEN_ARGS} dom0_mem={memory}M,max:{memory}M")]);
+        qemu.args(["-initrd", &dom0_modules(config, &kernel)]);
+    } else {
+        qemu.arg("-kernel").arg(kernel.join("vmlinuz")).arg("-initrd").arg(kernel.join("initrd"));
+        qemu.args(["-append", &kernel_args(config)]);
+    }
+    qemu.args(["-serial", &format!("file:{CONSOLE_LOG}")]);
     // These come before our own PCI devices, because an IOMMU must be created first.
     qemu.args(&config.qemu_args);
     qemu.args(["-chardev", "stdio,id=agent,signal=off", "-device", "virtio-serial-pci"]);
@@ -109,6 +120,17 @@ fn command(config: &TestHostConfig) -> Result<Command> {
             .args(["-device", "virtio-blk-pci,drive=root,serial=test-host-root"]),
     };
     Ok(qemu)
+}
+
+/// The multiboot modules that Xen starts dom0 from.
+fn dom0_modules(config: &TestHostConfig, kernel: &Path) -> String {
+    // KVM does not work in dom0.
+    let mut config = config.clone();
+    config.modules.retain(|module| !module.starts_with("kvm"));
+    let (kernel, arguments) = (kernel.display(), kernel_args(&config));
+    let modules =
+        [format!("{kernel}/vmlinuz {arguments} console=hvc0"), format!("{kernel}/initrd")];
+    modules.map(|module| module.replace(',', ",,")).join(",")
 }
 
 fn kernel_args(config: &TestHostConfig) -> String {

@@ -1,0 +1,54 @@
+//! The Xen driver's settings, its start, and its checks for `novacron doctor`.
+
+use std::sync::Arc;
+
+use anyhow::{Result, anyhow};
+use novacron_agent::HostFacts;
+use novacron_driver::MissingDriver;
+use novacron_driver_qemu::doctor::{Finding, Verdict};
+use novacron_driver_xen::{GuestType, XenHypervisor};
+use novacron_model::compute::driver::Driver;
+use serde::{Deserialize, Serialize};
+
+use crate::data_dir::DataDir;
+use crate::drivers::HostDrivers;
+
+/// The checks that matter only to a node that runs QEMU guests.
+const QEMU_CHECKS: [&str; 8] =
+    ["QEMU", "TPM", "acceleration", "cgroups", "firmware", "memory", "sandbox", "test VM"];
+
+#[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Settings {
+    pub enabled: bool,
+    pub guest_type: GuestType,
+}
+
+/// Opens the Xen driver, and gives the node the capacity of the Xen host instead of that of dom0.
+/// The guests of other drivers would run in dom0, so the node has none.
+pub async fn open(
+    settings: &Settings,
+    data: &DataDir,
+    host: &mut HostFacts,
+) -> Result<HostDrivers> {
+    let opened = XenHypervisor::new(data.path(), settings.guest_type).await;
+    let xen = opened.map_err(|error| anyhow!(error.with_hint()))?;
+    (host.cpus, host.memory) = xen.capacity();
+    host.cells.clear();
+    let qemu = Arc::new(MissingDriver::new(Driver::Qemu));
+    Ok(HostDrivers { qemu, others: vec![Arc::new(xen)], guest_user: None })
+}
+
+/// On a Xen node, replaces the findings about QEMU with one about Xen.
+pub async fn update_findings(settings: &Settings, findings: &mut Vec<Finding>) {
+    if !settings.enabled {
+        return;
+    }
+    findings.retain(|finding| !QEMU_CHECKS.contains(&finding.what));
+    let (verdict, sentence, todo) = match novacron_driver_xen::check_host(settings.guest_type).await
+    {
+        Ok(version) => (Verdict::Ok, format!("this host is the dom0 of Xen {version}"), None),
+        Err(error) => (Verdict::Fail, error.message, error.hint),
+    };
+    findings.insert(0, Finding { what: "Xen", verdict, sentence, todo });
+}
