@@ -5,6 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use novacron_driver::Hypervisor;
+use novacron_model::storage::pool::RbdPool;
 use novacron_model::{
     Error, Kind, Object, Pool as PoolKind, Project, ProjectName, Result, Time, Vm, key,
 };
@@ -61,8 +62,8 @@ pub(crate) struct Node {
     pub transfers: Arc<Transfers>,
     pub starts: Semaphore,
     pub exports: Arc<Semaphore>,
-    /// By uid.
-    pools: Mutex<HashMap<Uuid, OpenedOnce>>,
+    /// By uid, each with the Ceph settings that it was opened with.
+    pools: Mutex<HashMap<Uuid, (Option<RbdPool>, OpenedOnce)>>,
     tasks: TaskTracker,
     /// Cancelled on graceful shutdown: actors finish their current step, then exit.
     pub shutdown: CancellationToken,
@@ -155,7 +156,14 @@ impl Node {
     /// The pool of this name, opened on first use.
     pub async fn pool(&self, state: &Snapshot, name: &str) -> Result<Arc<dyn Pool>> {
         let wanted = object::expect::<PoolKind>(state, None, name)?;
-        let slot = self.pools.lock().await.entry(wanted.meta.uid).or_default().clone();
+        let slot = {
+            let mut pools = self.pools.lock().await;
+            let entry = pools.entry(wanted.meta.uid).or_default();
+            if entry.0 != wanted.spec.rbd {
+                *entry = (wanted.spec.rbd.clone(), OpenedOnce::default());
+            }
+            entry.1.clone()
+        };
         slot.get_or_try_init(|| opening::open(self, &wanted)).await.cloned()
     }
 
@@ -164,7 +172,7 @@ impl Node {
         let exists = |uid: &Uuid| existing.iter().any(|pool| pool.meta.uid == *uid);
         let deleted: Vec<OpenedOnce> = {
             let mut pools = self.pools.lock().await;
-            pools.extract_if(|uid, _| !exists(uid)).map(|(_, slot)| slot).collect()
+            pools.extract_if(|uid, _| !exists(uid)).map(|(_, (_, slot))| slot).collect()
         };
         for pool in deleted.iter().filter_map(|slot| slot.get()) {
             if let Err(error) = pool.release_pool().await {

@@ -7,4 +7,5 @@ pub(crate) mod upload;
 pub(crate) mod volume;
 pub(crate) mod volume_clone;
 pub(crate) mod volume_lock;
+pub(crate) mod volume_move;
 pub(crate) mod volume_usage;

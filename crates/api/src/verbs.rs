@@ -91,6 +91,7 @@ enum VerbCommand {
     Rename(KindId, Name),
     RestoreBackup(BackupRestoreRequest),
     AttachBackup(BackupAttachRequest),
+    MoveVolume(novacron_model::storage::volume_move::MoveRequest),
     /// Its response holds a secret.
     ExportBackupKey,
     RunBackupPolicy,
@@ -143,6 +144,7 @@ impl VerbCommand {
             (User::KIND, "unlock") => Ok(Self::UnlockUser),
             (AlertRoute::KIND, "test") => Ok(Self::TestAlertRoute),
             (novacron_model::ScalingGroup::KIND, "retry") => Ok(Self::RetryScalingGroup),
+            (novacron_model::Volume::KIND, "move") => Ok(Self::MoveVolume(body::strict(body)?)),
             (Backup::KIND, "restore") => Ok(Self::RestoreBackup(body::strict(body)?)),
             (Backup::KIND, "attach") => Ok(Self::AttachBackup(body::strict(body)?)),
             (BackupKey::KIND, "export") => Ok(Self::ExportBackupKey),
@@ -195,6 +197,10 @@ impl VerbCommand {
             Self::UnlockUser => {
                 let user = object::expect::<User>(request.state, None, name)?;
                 Ok(user::account::unlock(request, &user)?)
+            }
+            Self::MoveVolume(body) => {
+                let volume = object::expect(request.state, scope, name)?;
+                Ok(novacron_control::storage::volume_move::start(request, &volume, body)?)
             }
             Self::AttachBackup(body) => {
                 let backup = object::expect::<Backup>(request.state, scope, name)?;

@@ -4,3 +4,4 @@ pub mod image;
 pub mod pool;
 pub mod snapshot;
 pub mod volume;
+mod volume_move;

@@ -206,7 +206,7 @@ async fn caught_up_store(member: &Member) -> Result<Arc<RaftStore>> {
     store.catch_up().await.then(|| store.clone()).ok_or_else(behind)
 }
 
-/// Decrypts a secret that a VM, backup, restore or load balancer on the worker needs.
+/// Decrypts a secret that a VM, backup, restore, pool or load balancer on the worker needs.
 fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     let (node, DecryptRequest { vm, secret }) = parse_request(member, number, body)?;
     let state = member.store()?.snapshot();
@@ -219,6 +219,8 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
         balancer::secrets::is_issued_key(&state, vm.as_str(), node.as_str(), plain)
             || tls_keys.iter().filter_map(decrypt).any(|key| key == *plain)
     };
+    let cephx_key = novacron_control::storage::pool::cephx_key(&state, vm.as_str());
+    let cephx_key = cephx_key.as_ref().and_then(decrypt);
     let vm = vm_on_node(&state, vm.as_str(), node.as_str());
     let prefix = vm.as_ref().map(|vm| firmware_state::prefix(vm.meta.uid));
     let password = vm.and_then(|vm| vm.spec.password().cloned());
@@ -227,6 +229,7 @@ fn decrypt_secret(member: &Member, number: u64, body: &[u8]) -> Result<String> {
         for_backups.contains(plain)
             || is_for_balancer(plain)
             || Some(plain) == password.as_ref()
+            || Some(plain) == cephx_key.as_ref()
             || prefix.as_ref().is_some_and(|it| plain.starts_with(it))
     };
     decrypt(&secret).filter(is_own).ok_or_else(|| not_own_secret(&node))

@@ -10,3 +10,4 @@ pub(crate) mod unused_volume;
 pub(crate) mod vm_image;
 pub mod volume;
 pub(crate) mod volume_copy;
+pub mod volume_move;

@@ -7,3 +7,4 @@ pub mod image;
 pub mod pool;
 pub mod snapshot;
 pub mod volume;
+pub mod volume_move;

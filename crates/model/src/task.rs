@@ -108,6 +108,8 @@ pub enum Action {
     Test,
     /// Recovers the VMs of a DR plan.
     Failover,
+    /// Moves a volume to another pool.
+    Move,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]

@@ -15,9 +15,9 @@
 
 mod claims;
 mod copy;
-mod files;
+pub(crate) mod files;
 pub mod marker;
-mod migration_owner;
+pub(crate) mod migration_owner;
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -389,19 +389,19 @@ impl Pool for DirPool {
 }
 
 /// A temporary work directory, removed on completion or cancellation.
-struct WorkDir(PathBuf);
+pub(crate) struct WorkDir(pub PathBuf);
 
 impl WorkDir {
-    const FILE: &str = "disk";
+    pub const FILE: &str = "disk";
 
-    fn new(path: PathBuf) -> Result<Self> {
+    pub fn new(path: PathBuf) -> Result<Self> {
         remove_any(&path)?;
         let made = fs::DirBuilder::new().mode(0o700).create(&path);
         made.map_err(io_error::at(&path, "create"))?;
         Ok(Self(path))
     }
 
-    fn file(&self) -> PathBuf {
+    pub fn file(&self) -> PathBuf {
         self.0.join(Self::FILE)
     }
 
@@ -444,7 +444,7 @@ fn remove_leftovers(incoming: &Path) -> Result<()> {
     Ok(())
 }
 
-fn volume_size(wanted: &VolumeRequest) -> Result<Bytes> {
+pub(crate) fn volume_size(wanted: &VolumeRequest) -> Result<Bytes> {
     let base = wanted.base.as_ref().map(base_size).transpose()?;
     let size = match (wanted.size, base) {
         (Bytes(0), None) => return Err(Error::invalid("spec.size", "a volume needs a size")),
@@ -498,7 +498,7 @@ fn rename(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// Runs blocking file system work off the runtime's worker threads.
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let lost = |error| Error::internal(format!("a pool task failed: {error}"));

@@ -1,10 +1,12 @@
-//! Storage on one node: pools of volumes and images ([`dir`]), image import ([`image`],
+//! Storage on one node: pools of volumes and images ([`dir`]), pools of block volumes ([`block`]),
+//! image import ([`image`],
 //! [`catalogue`]), cloud-init media ([`cloud_init`]) and disk formats ([`qcow2`], [`qemu_img`]).
 //!
 //! A [`Pool`] has few methods, each an idempotent `ensure` or delete of an object named by its uid.
 //! An optional capability is an optional object, never a method that fails. [`crate::image`]
 //! imports image data, and the agent decides which volumes are needed.
 
+pub mod block;
 pub mod catalogue;
 pub mod cloud_init;
 #[cfg(feature = "contract")]

@@ -3,6 +3,7 @@
 
 mod bitmaps;
 mod flatten;
+mod write_disk;
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -23,6 +24,7 @@ use uuid::Uuid;
 
 pub use self::bitmaps::StoredBitmap;
 pub use self::flatten::Layers;
+pub use self::write_disk::DiskCopy;
 use super::qcow2::check_names;
 use super::{BackingImage, Percent, io_error, layers};
 

@@ -43,6 +43,8 @@ pub const HOST_DEVICES: u32 = 4;
 pub const FIRMWARE_STATE: u32 = 4;
 /// Added VHD, VDI, QED, QCOW, Parallels and OVA as values of an image's format, and SHA-512 sums.
 pub const MORE_IMAGE_FORMATS: u32 = 4;
+/// Added LVM and RBD pools, the tiers of pools, and volume moves.
+pub const POOL_BACKENDS: u32 = 4;
 /// Added backups of VMs, with their repositories, keys and jobs.
 pub const BACKUPS: u32 = 4;
 /// Added drivers other than QEMU, and container images.

@@ -130,14 +130,18 @@ async fn lock_disks(
         let vm =
             vm.ok_or_else(|| Error::conflict(format!("VM \"{}\" was deleted", backup.spec.vm)))?;
         let volumes = machine::volumes(&state, vm_key, &vm.spec.disks)?;
-        Ok::<_, Error>((volumes.iter().map(|volume| volume.meta.uid).collect::<Vec<_>>(), vm))
+        // There is no list while a disk is moving to another pool.
+        let uid = |volume: &Object<novacron_model::Volume>| {
+            volume.status.moving.is_none().then_some(volume.meta.uid)
+        };
+        Ok::<_, Error>((volumes.iter().map(uid).collect::<Option<Vec<_>>>(), vm))
     };
     loop {
         let (volumes, vm) = read()?;
-        if is_settled(&vm) {
+        if let Some(volumes) = volumes.filter(|_| is_settled(&vm)) {
             let locks = node.volume_locks.lock(volumes.clone()).await;
             let (now, vm) = read()?;
-            if now == volumes && is_settled(&vm) {
+            if now == Some(volumes) && is_settled(&vm) {
                 return Ok((locks, vm));
             }
         }

@@ -170,7 +170,8 @@ async fn usage(
         return result.map_err(aborted)?;
     }
     queries.insert(uid, query);
-    let location = pool.spec.path.as_deref().unwrap_or("its disk");
+    let storage = if pool.spec.rbd.is_some() { "the Ceph cluster" } else { "its disk" };
+    let location = pool.spec.path.as_deref().unwrap_or(storage);
     Err(Error::unavailable(format!("{location} is not responding")))
 }
 

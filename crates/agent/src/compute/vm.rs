@@ -26,6 +26,7 @@ mod platform;
 mod policy;
 mod running;
 pub(crate) mod snapshot;
+mod snapshot_disks;
 mod stopped;
 pub(crate) mod storage_migration;
 mod tuning;

@@ -17,6 +17,7 @@ use novacron_storage::BackingImage;
 pub use novacron_storage::{Claim, CopySource};
 use uuid::Uuid;
 
+mod block;
 mod host;
 mod image_store;
 pub(crate) mod opening;
@@ -25,7 +26,9 @@ mod volume_store;
 pub use host::HostPools;
 pub use image_store::ImageStore;
 pub use novacron_storage::image::Part;
-pub use volume_store::{VolumeClones, VolumeExports, VolumeStore, VolumeTransfers};
+pub use volume_store::{
+    VolumeClones, VolumeExports, VolumeSnapshots, VolumeStore, VolumeTransfers,
+};
 
 /// A stream of bytes into or out of a pool.
 pub type ByteStream = BoxStream<'static, Result<bytes::Bytes>>;
@@ -38,6 +41,7 @@ pub type Progress = Arc<dyn Fn(Live) + Send + Sync>;
 pub struct Opening<'a> {
     pub name: &'a str,
     pub uid: Uuid,
+    /// Its secrets are decrypted.
     pub spec: &'a PoolSpec,
     /// The node's own name.
     pub node: &'a str,

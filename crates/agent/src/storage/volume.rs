@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use novacron_driver::Handle;
 use novacron_model::monitoring::event::Level;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, VolumeData, VolumeSpec};
 use novacron_model::task::step;
 use novacron_model::{Bytes, Code, Error, Image, Object, Pool, Result, Volume, key};
@@ -28,7 +29,7 @@ const SECTION: &str = "data";
 
 /// Whether nothing is to be done for a volume until its object changes.
 pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
-    matches_spec(volume) && served::pending(volume).is_none()
+    matches_spec(volume) && served::pending(volume).is_none() && volume.status.moving.is_none()
 }
 
 fn matches_spec(volume: &Object<Volume>) -> bool {
@@ -82,6 +83,10 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
     };
     let here = volume.status.location.as_ref();
     if here.is_none_or(|location| location.node != node.config.node) || is_idle(&volume) {
+        return Ok(Next::Idle);
+    }
+    if let Some(moving) = &volume.status.moving {
+        Box::pin(super::volume_move::run(node, slot.object_key(), &volume, moving)).await?;
         return Ok(Next::Idle);
     }
     if volume.meta.deleting.is_some() {
@@ -269,26 +274,32 @@ async fn resize_and_limit(
     if volume.status.data.as_ref().is_some_and(|data| data.is_short_of(volume.spec.size)) {
         node.progress.step(uid, step::GROW_DISK);
     }
-    let grown = grow(node, &state, &volume, guest.as_ref()).await;
+    let grown = grow(node, &state, &volume, guest.as_ref(), volume.spec.size).await;
     let limited = limit(node, &state, &volume, guest.as_ref()).await;
     node.progress.pause(uid);
     Ok((grown, limited))
 }
 
-async fn grow(
+/// Grows the disk to at least `size`, and returns its size. The caller holds the volume's lock.
+pub(super) async fn grow(
     node: &Node,
     state: &Snapshot,
     volume: &Object<Volume>,
     guest: Option<&Handle>,
+    mut size: Bytes,
 ) -> Result<Bytes> {
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
-    let (uid, format, size) = (volume.meta.uid, volume.spec.format, volume.spec.size);
+    let (uid, format) = (volume.meta.uid, volume.spec.format);
     if let Some(handle) = guest {
         let Some(resize) = node.drivers.of_handle(handle).online_resize() else {
             return Err(Error::unsupported("this node's driver cannot grow a disk in use")
                 .hint("stop the VM; the disk is resized then"));
         };
         let source = pool.volumes().source(uid, format).await?;
+        if matches!(source, DiskSource::Block(_)) {
+            // The hypervisor cannot enlarge a device; it only announces the new size.
+            size = pool.volumes().grow_volume(uid, format, size).await?;
+        }
         if let Some(size) = resize.grow(handle, &source, size).await? {
             return Ok(size);
         }

@@ -1,18 +1,29 @@
 //! `novacron pool …`
 
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
 use clap::Args;
+use novacron_model::storage::pool::PoolCost;
 use novacron_model::{Object, Pool};
 use serde::Serialize;
+use serde_json::{Value, json};
 
+use crate::args::put;
+use crate::failure::{Failure, Result};
+use crate::prompt;
 use crate::table::{Column, lines, size, text};
-use crate::verbs::{Help, NoFlags, Resource};
+use crate::verbs::{Help, Resource};
+
+const KEY_FILE_MAX: u64 = 64 << 10;
 
 impl Resource for Pool {
     const HELP: Help = Help {
         placeholder: "POOL",
-        create: "Create a directory-backed storage pool",
+        create: "Create a storage pool in a directory, an LVM thin pool or a Ceph pool",
         list: "List pools",
-        set: "Change the labels of a pool",
+        set: "Change a pool's labels, tier, cost or Ceph credentials",
         delete: "Delete empty pools",
     };
     const COLUMNS: &'static [Column<Object<Self>>] = &[
@@ -20,6 +31,11 @@ impl Resource for Pool {
         Column::new("State", |pool| text(&pool.status.state)),
         Column::detail("Reason", |pool| text(&pool.status.reason)),
         Column::new("Kind", |pool| text(&pool.spec.kind)),
+        Column::new("Tier", |pool| text(&pool.spec.tier)),
+        Column::detail("Cost", |pool| {
+            text(&pool.spec.cost.map(|it| it.per_gib_month().to_string()))
+        }),
+        Column::detail("Monitors", |pool| text(&pool.spec.rbd.as_ref().map(|rbd| &rbd.monitors))),
         Column::number("Size", |pool| size(pool.status.usage.as_ref().map(|usage| usage.total))),
         Column::number("Provisioned", |pool| size(pool.status.provisioned)),
         Column::number("Free", |pool| size(pool.status.usage.as_ref().map(|usage| usage.free))),
@@ -32,7 +48,32 @@ impl Resource for Pool {
         Column::UID,
     ];
     type Create = CreateFlags;
-    type Set = NoFlags;
+    type Set = SetFlags;
+
+    fn create_spec(flags: &CreateFlags) -> Result<Value> {
+        let mut spec = flags.changeable.spec()?;
+        put(&mut spec, "path", flags.path.as_deref());
+        spec["shared"] = flags.shared.into();
+        if let Some((volume_group, thin_pool)) = &flags.lvm {
+            spec["kind"] = "lvm".into();
+            spec["lvm"] = json!({"volume_group": volume_group, "thin_pool": thin_pool});
+        }
+        match &flags.rbd {
+            Some(pool) => (spec["kind"], spec["rbd"]["pool"]) = (json!("rbd"), json!(pool)),
+            None if spec["rbd"].is_object() => {
+                return Err(Failure::usage("--monitor, --ceph-user and --key-file require --rbd"));
+            }
+            None => {}
+        }
+        if let Some(fields) = spec.as_object_mut() {
+            fields.retain(|_, value| !value.is_null());
+        }
+        Ok(spec)
+    }
+
+    fn set_spec(flags: &SetFlags) -> Result<Value> {
+        flags.spec()
+    }
 }
 
 #[derive(Debug, Clone, Args, Serialize)]
@@ -43,6 +84,86 @@ pub struct CreateFlags {
     /// Mark the directory as shared storage that all nodes mount, such as an NFS export
     #[arg(long, requires = "path")]
     shared: bool,
+    /// Use an existing LVM thin pool on each node that has it
+    #[arg(long, value_name = "VG/THIN", value_parser = thin_pool,
+        conflicts_with_all = ["path", "rbd"])]
+    lvm: Option<(String, String)>,
+    /// Use an existing pool of a Ceph cluster
+    #[arg(long, value_name = "CEPH_POOL", conflicts_with = "path")]
+    rbd: Option<String>,
+    #[command(flatten)]
+    changeable: SetFlags,
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct SetFlags {
+    /// Ceph monitor, as HOST or HOST:PORT; repeatable [default: from each node's ceph.conf]
+    #[arg(long = "monitor", value_name = "ADDRESS", value_delimiter = ',')]
+    monitors: Vec<String>,
+    /// Ceph user, without "client." [default: admin]
+    #[arg(long, value_name = "USER")]
+    ceph_user: Option<String>,
+    /// File with the user's cephx key or keyring, or - to read the key from stdin
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Speed class, for tiering
+    #[arg(long, value_parser = ["hot", "warm", "cold", "none"])]
+    tier: Option<String>,
+    /// Price per GiB and month (0.08), or none
+    #[arg(long, value_name = "PRICE", value_parser = cost)]
+    cost: Option<Value>,
+}
+
+impl SetFlags {
+    /// The merge patch of the spec.
+    fn spec(&self) -> Result<Value> {
+        let (mut spec, mut rbd) = (json!({}), json!({}));
+        put(&mut rbd, "monitors", (!self.monitors.is_empty()).then(|| json!(self.monitors)));
+        put(&mut rbd, "user", self.ceph_user.as_deref());
+        put(&mut rbd, "key", self.key_file.as_deref().map(read_key).transpose()?);
+        put(&mut spec, "rbd", (rbd != json!({})).then_some(rbd));
+        let tier = |name: &str| if name == "none" { Value::Null } else { json!(name) };
+        put(&mut spec, "tier", self.tier.as_deref().map(tier));
+        put(&mut spec, "cost", self.cost.clone());
+        Ok(spec)
+    }
+}
+
+fn thin_pool(text: &str) -> std::result::Result<(String, String), &'static str> {
+    let (group, pool) = text.split_once('/').ok_or("write it as VG/THIN, such as vg0/thin")?;
+    Ok((group.to_owned(), pool.to_owned()))
+}
+
+fn cost(text: &str) -> std::result::Result<Value, &'static str> {
+    match text.parse().ok().and_then(PoolCost::new) {
+        Some(cost) => Ok(json!(cost)),
+        None if text == "none" => Ok(Value::Null),
+        None => Err("give a number between 0 and 1000000, or none"),
+    }
+}
+
+fn read_key(path: &Path) -> Result<String> {
+    if path == Path::new("-") {
+        return prompt::hidden("Cephx key: ", "cephx key");
+    }
+    let mut text = String::new();
+    let read = File::open(path).and_then(|file| file.take(KEY_FILE_MAX).read_to_string(&mut text));
+    read.map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
+    let several = || Failure::usage(format!("{} must hold exactly one key", path.display()));
+    only_key(&text).map(str::to_owned).ok_or_else(several)
+}
+
+/// The key in a keyring, or a bare key.
+fn only_key(text: &str) -> Option<&str> {
+    let text = text.trim_start_matches('\u{feff}').trim();
+    let entries = text.lines().filter_map(|line| line.split_once('='));
+    let keys: Vec<&str> =
+        entries.filter(|(name, _)| name.trim() == "key").map(|(_, key)| key.trim()).collect();
+    match keys[..] {
+        [key] => Some(key),
+        [] if text.lines().count() == 1 => Some(text),
+        _ => None,
+    }
 }
 
 /// The directory that the nodes report, or else the one in the spec.
@@ -71,10 +192,16 @@ fn nodes(pool: &Object<Pool>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::decode::fixture;
+
+    #[test]
+    fn a_key_file_holds_a_key_or_a_keyring_with_one_key() {
+        assert_eq!(only_key("AQx==\r\n"), Some("AQx=="));
+        assert_eq!(only_key("[client.a]\n\tkey = AQx==\n\tcaps mon = \"x\"\n"), Some("AQx=="));
+        assert_eq!(only_key("[client.a]\nkey = A\n[client.b]\nkey = B\n"), None);
+        assert_eq!(only_key(""), None);
+    }
 
     #[test]
     fn a_pool_counts_the_nodes_that_reach_it() {

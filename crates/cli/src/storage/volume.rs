@@ -8,6 +8,7 @@ use novacron_model::storage::volume::VolumeStatus;
 use novacron_model::{Bytes, Meta, Object, Volume};
 use serde_json::{Value, json};
 
+use super::volume_move::{MoveArgs, move_to_pool};
 use crate::args::{LabelArgs, NewSize, WaitArgs, bandwidth, put, storage_size};
 use crate::client::ApiRequest;
 use crate::client::path::query;
@@ -75,6 +76,8 @@ pub enum VolumeCommand {
     },
     /// Grow a volume, even while its VM runs
     Resize(ResizeArgs),
+    /// Move a volume to another pool, even while its VM runs
+    Move(MoveArgs),
     /// Export a volume as a disk image file
     Export(ExportArgs),
     /// Edit a volume in your text editor
@@ -160,7 +163,7 @@ pub struct CreateArgs {
     /// Storage pool for the volume
     #[arg(long)]
     pool: Option<String>,
-    /// Disk format [default: qcow2]
+    /// Disk format; always raw in LVM and RBD pools [default: qcow2]
     #[arg(long, value_enum)]
     format: Option<DiskFormat>,
     #[command(flatten)]
@@ -219,13 +222,13 @@ pub struct ExportArgs {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum DiskFormat {
+pub(super) enum DiskFormat {
     Qcow2,
     Raw,
 }
 
 impl DiskFormat {
-    fn api_name(self) -> &'static str {
+    pub(super) fn api_name(self) -> &'static str {
         match self {
             Self::Qcow2 => "qcow2",
             Self::Raw => "raw",
@@ -260,6 +263,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
             set::set(session, &NOUN, &name, &labels, spec).await
         }
         VolumeCommand::Resize(args) => resize(session, &args).await,
+        VolumeCommand::Move(args) => move_to_pool(session, &args).await,
         VolumeCommand::Export(args) => export(session, &args).await,
         VolumeCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
         VolumeCommand::Rename(args) => crate::verbs::rename(session, &NOUN, &args).await,

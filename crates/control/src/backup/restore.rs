@@ -146,6 +146,12 @@ impl RestoreSource<'_> {
         };
         let rows = volume::resolve_spec(request, txn, &request.project_ref()?, &mut spec, "spec")
             .map_err(|error| error.at("pool"))?;
+        if self.mode != RestoreMode::Copy && spec.format != DiskFormat::Qcow2 {
+            let message =
+                format!("pool \"{}\" cannot hold a disk that is read from a backup", spec.pool);
+            return Err(Error::invalid("pool", message)
+                .hint("choose a directory pool, and move the volume when it is complete"));
+        }
         let draft = DraftMeta { name, ..DraftMeta::default() };
         let meta = request.new_meta::<Volume>(txn, draft).map_err(|error| error.at("name"))?;
         Ok((Object { meta, spec, status: VolumeStatus::default() }, rows))
@@ -268,8 +274,9 @@ fn overwritten_volume(
     Ok(name)
 }
 
-/// Rejects a volume whose content is incomplete because it is being restored.
+/// Rejects a volume whose content is incomplete because it is being restored or moved.
 pub(crate) fn check_complete(volume: &Object<Volume>) -> Result<()> {
+    crate::storage::volume_move::check_not_moving(volume)?;
     let Some(restore) = volume.status.unfinished_restore() else { return Ok(()) };
     let (name, backup) = (volume.name(), &restore.backup);
     if volume.status.is_read_only() {

@@ -46,7 +46,7 @@ impl Controlled for Pool {
 impl Controlled for Volume {
     const HOOKS: Hooks = Hooks {
         since: Since::FirstVersion,
-        planner: Some(|state, key, _, _| volume::plan(state, key)),
+        planner: Some(|state, key, now, _| volume::plan(state, key, now)),
         related: Some(|state, key| waiting_vm(state, key).into_iter().collect()),
         quota: QuotaUsage::Computed(volume_usage),
         tasks: Some(TaskHooks {
@@ -64,6 +64,7 @@ impl Controlled for Volume {
             writes: &[
                 ("data", Write::Assigned),
                 ("restored", Write::Assigned),
+                (novacron_model::storage::volume_move::MOVED, Write::Assigned),
                 (key::CLEANED, Write::Assigned),
             ],
         }),
@@ -131,7 +132,7 @@ impl Controlled for VmSnapshot {
 fn related_to_pool(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = state.indexed(index::LOST, OPEN, "");
     let pool = object::get_spec::<Pool>(state, key).ok().flatten();
-    if let Some(pool) = pool.filter(|pool| pool.spec.shared) {
+    if let Some(pool) = pool.filter(|pool| pool.spec.shared || pool.spec.kind.is_block()) {
         related.extend(state.indexed(index::PENDING, OPEN, ""));
         related.extend(state.indexed(index::POOL, pool.name(), ""));
     }

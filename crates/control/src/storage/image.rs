@@ -80,6 +80,7 @@ pub(crate) fn import(
     check(&draft.spec)?;
     let project = request.project_ref()?;
     reference::pool(request.state, txn, &draft.spec.pool, "spec.pool")?;
+    super::pool::check_holds_images(request.state, &draft.spec.pool)?;
     let found = object::get::<Image>(request.state, Some(project.uid), &draft.meta.name)?;
     let failed = found.filter(|found| found.status.state == ImageState::Failed);
     let image = if let Some(failed) = failed {

@@ -1,9 +1,11 @@
-//! Admission of storage pools: named directories on nodes. A pool can be deleted once it contains
-//! no volumes or images.
+//! Admission of storage pools: directories, LVM thin pools and Ceph pools. A pool can be deleted
+//! once it contains no volumes or images.
+
+mod backend;
 
 use novacron_model::request::Draft;
 use novacron_model::storage::pool;
-use novacron_model::{Bytes, Error, Object, Pool, Result, Volume};
+use novacron_model::{Bytes, Error, Kind, Name, Object, Pool, Result, Secret, Volume};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, display_keys, immutable_field};
@@ -12,10 +14,11 @@ use crate::index::{self, row};
 const PATH_BYTES_MAX: usize = 1024;
 
 impl Resource for Pool {
-    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+    fn create(request: &mut Request<'_>, mut draft: Draft<Self>) -> Result<Admitted> {
+        backend::resolve(request, &mut draft.spec, None)?;
         match &draft.spec.path {
             Some(path) => check_path(request.state, path)?,
-            None if draft.spec.shared => {
+            None if draft.spec.shared && !draft.spec.kind.is_block() => {
                 let message = "a shared pool requires the path at which all nodes mount it";
                 return Err(Error::invalid("spec.path", message));
             }
@@ -44,7 +47,26 @@ impl Resource for Pool {
         if old.spec.shared != new.spec.shared {
             return Err(immutable_field("spec.shared").hint("create another pool"));
         }
+        if old.spec.lvm != new.spec.lvm {
+            return Err(immutable_field("spec.lvm"));
+        }
+        let ceph_pool = |pool: &Object<Self>| pool.spec.rbd.as_ref().map(|rbd| rbd.pool.clone());
+        if ceph_pool(old) != ceph_pool(new) {
+            return Err(immutable_field("spec.rbd.pool"));
+        }
         Ok(())
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        mut new: Object<Self>,
+    ) -> Result<Admitted> {
+        backend::resolve(request, &mut new.spec, Some(&old.spec))?;
+        Self::check_change(old, &new)?;
+        let mut txn = Txn::new();
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
     }
 
     fn delete(
@@ -67,6 +89,20 @@ impl Resource for Pool {
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }
+}
+
+/// The encrypted cephx key, if `object_key` is that of an RBD pool. Every node may decrypt it.
+pub fn cephx_key(state: &Snapshot, object_key: &str) -> Option<Secret> {
+    let name = object_key.strip_prefix(Pool::KIND)?.rsplit('/').next()?;
+    object::get::<Pool>(state, None, name).ok()??.spec.rbd?.key
+}
+
+pub(crate) fn check_holds_images(state: &Snapshot, pool: &Name) -> Result<()> {
+    if super::storage_placement::is_block(state, pool)? {
+        return Err(Error::invalid("spec.pool", format!("pool \"{pool}\" holds only volumes"))
+            .hint("store the image in a directory pool; volumes in any pool can use it"));
+    }
+    Ok(())
 }
 
 fn check_path(state: &Snapshot, path: &str) -> Result<()> {

@@ -44,6 +44,21 @@ pub(crate) fn shared(state: &Snapshot, pool: &Name) -> Result<Option<Object<Pool
     if is_shared { object::by_key(state, &pool_key) } else { Ok(None) }
 }
 
+/// Whether the pool is an LVM or RBD pool.
+pub(crate) fn is_block(state: &Snapshot, pool: &Name) -> Result<bool> {
+    let found = object::get_spec::<Pool>(state, &key::object::<Pool>(None, pool.as_str()))?;
+    Ok(found.is_some_and(|pool| pool.spec.kind.is_block()))
+}
+
+/// Returns the pool if some nodes may lack it. Every node can create a local directory.
+pub(crate) fn restricted(state: &Snapshot, pool: &Name) -> Result<Option<Object<Pool>>> {
+    if is_block(state, pool)? {
+        object::get(state, None, pool.as_str())
+    } else {
+        shared(state, pool)
+    }
+}
+
 /// The ready node with the fewest VMs, volumes and images; ties go to the first by name. With a
 /// shared pool, only nodes that can access it are considered.
 pub(crate) fn emptiest_node(state: &Snapshot, pool: Option<&Object<Pool>>) -> Option<Name> {

@@ -3,11 +3,11 @@
 use novacron_model::request::Draft;
 use novacron_model::storage::image::ImageKind;
 use novacron_model::storage::volume::{
-    Attachment, IoLimits, Location, VolumeSpec, VolumeState, VolumeStatus,
+    Attachment, DiskFormat, IoLimits, Location, VolumeSpec, VolumeState, VolumeStatus,
 };
 use novacron_model::task::Action;
 use novacron_model::units::Measure;
-use novacron_model::{Bytes, Error, Image, Name, Object, Pool, Result, Vm, Volume, key};
+use novacron_model::{Bytes, Error, Image, Name, Object, Pool, Result, Time, Vm, Volume, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
@@ -18,7 +18,7 @@ use crate::compute::migration;
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::storage::pending_image::{self, SourceState, is_awaited};
-use crate::storage::{catalogue, storage_placement, unused_volume, volume_copy};
+use crate::storage::{catalogue, storage_placement, unused_volume, volume_copy, volume_move};
 use crate::{reference, task};
 
 /// Status section that says which VM holds a volume.
@@ -56,8 +56,10 @@ impl Resource for Volume {
         if old.spec.size != new.spec.size {
             new.spec.size = whole_sectors(new.spec.size, "spec")?;
         }
+        if old.spec.pool != new.spec.pool {
+            return Err(immutable_field("spec.pool").hint("use `novacron volume move`"));
+        }
         let changed = [
-            ("spec.pool", old.spec.pool != new.spec.pool),
             ("spec.format", old.spec.format != new.spec.format),
             ("spec.image", old.spec.image != new.spec.image),
             ("spec.source", old.spec.source != new.spec.source),
@@ -142,6 +144,9 @@ pub(crate) fn resolve_spec(
     spec.size = whole_sectors(spec.size, path)?;
     check_limits(spec.limits.as_ref(), &format!("{path}.limits"))?;
     reference::pool(request.state, txn, &spec.pool, &format!("{path}.pool"))?;
+    if storage_placement::is_block(request.state, &spec.pool)? {
+        spec.format = DiskFormat::Raw;
+    }
     let mut rows = vec![project_row(project), row(index::POOL, &spec.pool)];
     if let Some(name) = &spec.image {
         let image = reference::ready_or_pending_image(
@@ -267,6 +272,7 @@ pub(crate) fn disk_of(image: &Object<Image>) -> Option<Bytes> {
 /// Checks that the volume can be attached now.
 pub(crate) fn check_free(volume: &Object<Volume>, field: &str) -> Result<()> {
     check_not_deleting(volume)?;
+    volume_move::check_not_moving(volume)?;
     let Some(attachment) = &volume.status.attachment else { return Ok(()) };
     let (name, vm) = (volume.name(), &attachment.vm);
     if attachment.leaving {
@@ -329,7 +335,7 @@ pub(crate) fn assign_to_vm_node(
     let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
     let has_access = match pool.status.on(node.as_str()) {
         Some(usage) => usage.error.is_none(),
-        None => !pool.spec.shared,
+        None => !pool.spec.shared && !pool.spec.kind.is_block(),
     };
     let migrate = format!("migrate the VM with `novacron migrate {vm} --to {current}`");
     let hint = if !has_access {
@@ -351,10 +357,14 @@ pub(crate) fn assign_to_vm_node(
 }
 
 /// Assigns a new volume to a node; removes a deleted volume once its file is gone.
-pub(crate) fn plan(state: &Snapshot, volume_key: &str) -> Result<Plan> {
+pub(crate) fn plan(state: &Snapshot, volume_key: &str, now: Time) -> Result<Plan> {
     let Some(volume) = object::by_key::<Volume>(state, volume_key)? else {
         return Ok(Plan::default());
     };
+    if let Some(moving) = &volume.status.moving {
+        let txn = volume_move::plan(state, volume_key, &volume, moving, now)?;
+        return Ok(txn.map(Plan::commit).unwrap_or_default());
+    }
     let location = volume.status.location.as_ref();
     if volume.meta.deleting.is_some() {
         let txn =
@@ -415,7 +425,7 @@ fn node_for(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<Name>> {
     if let Some(source) = volume_copy::source(state, &project, volume)? {
         return Ok(source.status.location.map(|location| location.node));
     }
-    let pool = storage_placement::shared(state, &volume.spec.pool)?;
+    let pool = storage_placement::restricted(state, &volume.spec.pool)?;
     let image = match &volume.spec.image {
         Some(image) => object::get::<Image>(state, Some(project.uid), image.as_str())?,
         None => None,

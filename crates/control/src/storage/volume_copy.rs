@@ -41,7 +41,7 @@ pub(crate) fn snapshot_of_vm(
     Ok(found.filter(|_| belongs_to_vm))
 }
 
-fn attached_vm(
+pub(crate) fn attached_vm(
     state: &StateSnapshot,
     project: &ProjectRef,
     volume: &Object<Volume>,

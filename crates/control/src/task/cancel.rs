@@ -57,6 +57,9 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
             target::<Vm>(request, task)?.as_ref().map_or(Ok(()), migration::check_not_migrating)?;
             delete_target::<Vm>(request, txn, task)
         }
+        (Action::Move, Volume::KIND) => {
+            crate::storage::volume_move::cancel(request, txn, target(request, task)?)
+        }
         (Action::Import, Image::KIND) => {
             if let Some(image) = target::<Image>(request, task)? {
                 image::require_unused(request, txn, &image)?;

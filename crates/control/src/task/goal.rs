@@ -12,6 +12,7 @@
 //! | resize | the node has observed the task's generation |
 //! | migrate | on its new node; the migration planner ends the task of a live migration |
 //! | delete | gone |
+//! | move | none; the volume controller ends the task |
 //! | drain | nothing runs on the node; for a node, restore: all drained VMs are back |
 
 use novacron_model::compute::vm::{ExitCause, Run, Runtime, VmState};
@@ -28,6 +29,7 @@ use crate::admission::ProjectRef;
 use crate::events::display_ref;
 use crate::kind::hooks;
 use crate::storage::pending_image::{self, SourceState};
+use crate::storage::volume_move;
 
 mod attachment;
 
@@ -68,6 +70,9 @@ pub(crate) fn of_volume(
     project: &ProjectRef,
     task: &Object<Task>,
 ) -> Result<Verdict> {
+    if task.spec.action == Action::Move && volume_move::is_running(state, project, task)? {
+        return Ok(Verdict::Wait);
+    }
     evaluate_target::<Volume>(state, project, task, |task, volume| {
         if task.spec.action == Action::Detach {
             return attachment::evaluate(state, project, task, volume);
@@ -137,6 +142,7 @@ pub(super) fn noun(action: Action) -> &'static str {
         Action::Run => "run",
         Action::Test => "test",
         Action::Failover => "failover",
+        Action::Move => "move",
     }
 }
 

@@ -10,6 +10,7 @@ mod capability;
 mod container;
 #[cfg(feature = "contract")]
 pub mod contract;
+pub mod disk_move;
 mod error;
 pub mod freeze;
 mod guest;
@@ -185,6 +186,11 @@ pub trait Hypervisor: Send + Sync + 'static {
 
     /// Backup and restore of disks.
     fn backups(&self) -> Option<&dyn backup::Backups> {
+        None
+    }
+
+    /// Copies a disk to another pool of this host.
+    fn disk_moves(&self) -> Option<&dyn disk_move::DiskMoves> {
         None
     }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use novacron_driver::Drive;
 use novacron_model::compute::profile::ProfileSpec;
+use novacron_model::storage::disk_source::DiskSource;
 use serde_json::{Value, json};
 
 /// The I/O mode of one disk. The default uses the host's page cache.
@@ -20,9 +21,11 @@ impl DiskIo {
     /// Disks on shared storage bypass the page cache, which would hold stale data after the guest
     /// has run on another node.
     pub fn for_drive(drive: &Drive, tuning: Option<&ProfileSpec>) -> Self {
-        let direct = drive.shared || tuning.is_some_and(|tuning| tuning.direct_io);
+        // A snapshot of a block device would miss the data in the page cache.
+        let is_device = matches!(drive.source, DiskSource::Block(_));
+        let direct = drive.shared || is_device || tuning.is_some_and(|tuning| tuning.direct_io);
         let io_uring = tuning.is_some_and(|tuning| tuning.io_uring);
-        let Some(path) = drive.source.path() else { return Self::default() };
+        let Some(path) = drive.source.path() else { return Self { direct, io_uring: false } };
         Self { direct: direct && supports_direct(path), io_uring }
     }
 

@@ -36,6 +36,14 @@ impl Guest {
     /// descriptors.
     pub(super) async fn add_block(&self, mut block: Value) -> Result<()> {
         let mut fdset_ids = Vec::new();
+        if let Some(config) = block["file"]["conf"].as_str().map(PathBuf::from) {
+            // Ceph's library opens its configuration by name.
+            let copy = self.run.copy_for_guest(&config)?;
+            block["file"]["conf"] = copy.file_name().and_then(|name| name.to_str()).into();
+            let added = self.call("blockdev-add", block).await;
+            std::fs::remove_file(&copy).map_err(|error| io_failed("remove", &copy, &error))?;
+            return added.map(drop);
+        }
         let added = async {
             for part in ["/file", "/backing/file"] {
                 let Some(file) = block.pointer_mut(part) else { continue };

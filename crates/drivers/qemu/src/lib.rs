@@ -31,6 +31,7 @@ mod command;
 mod control;
 mod cpu;
 mod disk_io;
+mod disk_move;
 mod disk_source;
 pub mod doctor;
 mod environment;
@@ -437,6 +438,10 @@ impl Hypervisor for QemuHypervisor {
     }
 
     fn freeze(&self) -> Option<&dyn Freeze> {
+        Some(self)
+    }
+
+    fn disk_moves(&self) -> Option<&dyn novacron_driver::disk_move::DiskMoves> {
         Some(self)
     }
 

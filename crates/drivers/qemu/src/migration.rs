@@ -86,6 +86,7 @@ impl Migration for QemuHypervisor {
         ];
         let bandwidth = params.bandwidth.map_or(BANDWIDTH, |limit| limit.0.min(BANDWIDTH));
         let limits = json!({
+            "block-bitmap-mapping": guest.bitmap_mapping().await?,
             "downtime-limit": millis(params.downtime),
             "max-bandwidth": bandwidth,
             "max-postcopy-bandwidth": bandwidth,

@@ -57,8 +57,9 @@ impl Guest {
     async fn begin_mirror(&self, node: &str, socket: &str) -> Result<()> {
         let name = format!("{MIRROR}{node}");
         let server = json!({"type": "fd", "str": socket});
+        let export = crate::disk_move::initial_name(node);
         let nbd_node =
-            json!({"driver": "nbd", "node-name": name, "server": server, "export": node});
+            json!({"driver": "nbd", "node-name": name, "server": server, "export": export});
         self.call_on_socket(socket, "blockdev-add", nbd_node).await?;
         // Copy only the top layer: the target has the same backing image, if there is one.
         let job = json!({

@@ -174,6 +174,19 @@ impl RunDir {
         link().map_err(|error| self.failed("link a disk's socket into", &error))
     }
 
+    /// Copies a private file into the guest's working directory, readable by the guest's user.
+    pub fn copy_for_guest(&self, file: &Path) -> Result<PathBuf> {
+        let work_dir =
+            if self.has(WORK_DIR) { self.path.join(WORK_DIR) } else { self.path.clone() };
+        let name = Uuid::now_v7().to_string();
+        // The guest's user can change its directory, so the copy is prepared outside of it.
+        let (staged, copy) = (self.path.join(&name), work_dir.join(&name));
+        let copied = fs::copy(file, &staged)
+            .and_then(|_| lchown(&staged, self.user(), self.user()))
+            .and_then(|()| fs::rename(&staged, &copy));
+        copied.map(|()| copy).map_err(|error| self.failed("copy a file into", &error))
+    }
+
     /// The guest's dedicated user, if it has one.
     pub fn user(&self) -> Option<u32> {
         let owner = fs::metadata(self.path.join(WORK_DIR)).ok()?.uid();

@@ -58,6 +58,9 @@ impl SimWorld {
         let Some(guest) = state.guest(uid).filter(|guest| guest.phase == Phase::Running) else {
             return false;
         };
+        if guest.moves.values().any(|moving| moving.held) {
+            return false;
+        }
         let paths: Vec<PathBuf> = guest.drives.keys().cloned().collect();
         for path in paths {
             state.disks.entry(path).or_default().written = number;

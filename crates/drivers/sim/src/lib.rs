@@ -6,6 +6,7 @@
 
 mod agent;
 mod backup;
+mod disk_move;
 mod disks;
 mod font;
 mod freeze;
@@ -175,6 +176,10 @@ impl Hypervisor for SimHypervisor {
     }
 
     fn freeze(&self) -> Option<&dyn Freeze> {
+        Some(self)
+    }
+
+    fn disk_moves(&self) -> Option<&dyn novacron_driver::disk_move::DiskMoves> {
         Some(self)
     }
 

@@ -82,6 +82,8 @@ pub(super) struct Guest {
     /// The outgoing migration to another world.
     pub transfer: Option<MigrationProgress>,
     pub mirrors: Mirrors,
+    /// The disks that are moving to another pool, by the id of the move.
+    pub moves: BTreeMap<Uuid, super::disk_move::SimMove>,
     /// Post-copy: some of the guest's memory is still in another world.
     pub partial: bool,
     pub cells: Vec<GuestCell>,
@@ -418,6 +420,7 @@ impl SimWorld {
             memory: machine.current_memory(),
             transfer: None,
             mirrors: Mirrors::new(),
+            moves: BTreeMap::new(),
             partial: false,
             cells: machine.cells.clone(),
             affinity: machine.affinity.clone(),

@@ -11,6 +11,12 @@ use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::units::Bytes;
 
+mod backend;
+mod tier;
+
+pub use backend::{LvmPool, RbdPool};
+pub use tier::{PoolCost, PoolTier};
+
 /// Prefix of the per-node status sections: `nodes/NODE`.
 pub const NODES: &str = "nodes";
 
@@ -33,7 +39,11 @@ impl Kind for Pool {
         visibility: Visibility::Everyone,
         redaction: Redaction::Shared(|pool| {
             // Keep only the fields that a tenant needs to choose a pool.
-            pool["spec"] = serde_json::json!({ "kind": pool["spec"]["kind"] });
+            let (kind, tier) = (pool["spec"]["kind"].take(), pool["spec"]["tier"].take());
+            pool["spec"] = serde_json::json!({ "kind": kind });
+            if !tier.is_null() {
+                pool["spec"]["tier"] = tier;
+            }
             let state = &pool["status"]["state"];
             pool["status"] = serde_json::json!({ "state": state, "usage": null, "nodes": [] });
         }),
@@ -71,9 +81,22 @@ pub struct PoolSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools
-    /// can run on any node that has access to them.
+    /// can run on any node that has access to them. An RBD pool is always shared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
+    /// Required for the kind `lvm`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lvm: Option<LvmPool>,
+    /// Required for the kind `rbd`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rbd: Option<RbdPool>,
+    /// The speed class. Tiering moves volumes only between pools that have one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tier: Option<PoolTier>,
+    /// The price per GiB and month, in the same currency for all pools.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<f64>, minimum = 0, maximum = 1_000_000)]
+    pub cost: Option<PoolCost>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -82,6 +105,17 @@ pub enum PoolKind {
     /// Files in a directory.
     #[default]
     Dir,
+    /// Thin logical volumes, separate on each node.
+    Lvm,
+    /// Images in a Ceph cluster.
+    Rbd,
+}
+
+impl PoolKind {
+    /// Whether the pool holds raw block volumes with its own snapshots, instead of files.
+    pub fn is_block(self) -> bool {
+        self != Self::Dir
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -150,9 +184,10 @@ pub enum PoolState {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PoolUsage {
-    /// The directory in use. In the total over several nodes, empty unless all use the same path.
+    /// The directory, thin pool or Ceph pool in use. In the total over several nodes, empty unless
+    /// all use the same one.
     pub path: String,
-    /// Size of the file system that holds the pool.
+    /// The capacity; for a directory, the size of its file system.
     pub total: Bytes,
     pub free: Bytes,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -7,16 +7,24 @@ use uuid::Uuid;
 use crate::backup::restore::{RestoreProgress, VolumeRestore};
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    Visibility, WriteCheck,
+    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
+    VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::storage::catalogue::ImageName;
+use crate::storage::volume_move::{MoveReport, MoveRequest, VolumeMove};
 use crate::units::{Bytes, Time};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Volume;
+
+const MOVE: Verb = Verb::new(
+    "move",
+    "Moves the volume to another pool, also while its VM runs.",
+    Some(Body::required::<MoveRequest>()),
+    VerbResponse::Task,
+);
 
 impl Kind for Volume {
     const KIND: &'static str = "volume";
@@ -26,7 +34,7 @@ impl Kind for Volume {
         id: KindId::Volume,
         display_name: "volume",
         allows: Allows::ALL,
-        verbs: &[Verb::RENAME],
+        verbs: &[Verb::RENAME, MOVE],
         rbac: Rbac { extra: &["export"], ..Rbac::of(Area::Workloads) },
         visibility: Visibility::ByPermission,
         redaction: Redaction::None,
@@ -51,7 +59,9 @@ impl Kind for Volume {
             Some(data) => {
                 let error = data.limit_error.as_ref();
                 let reason = error.map(|error| error.message.clone());
-                (VolumeState::Ready, reason.or_else(|| status.restore_reason()))
+                let moving =
+                    status.moving.as_ref().map(|it| format!("moving to pool \"{}\"", it.to));
+                (VolumeState::Ready, reason.or_else(|| status.restore_reason()).or(moving))
             }
         };
     }
@@ -65,6 +75,7 @@ pub struct VolumeSpec {
     pub size: Bytes,
     #[serde(default = "default_pool")]
     pub pool: Name,
+    /// Volumes in LVM and RBD pools are always raw.
     #[serde(default)]
     pub format: DiskFormat,
     /// The source image. A qcow2 volume is an overlay backed by the image.
@@ -153,6 +164,13 @@ pub struct VolumeStatus {
     /// Writer: the agent of `location.node`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoreProgress>,
+    /// The move to another pool that is in progress. Writer: admission; the volume controller
+    /// removes it when the move ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moving: Option<VolumeMove>,
+    /// The progress of that move. Writer: the agent of `location.node`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved: Option<MoveReport>,
     /// Which node holds it. Writer: the volume controller, once.
     #[serde(default)]
     pub location: Option<Location>,

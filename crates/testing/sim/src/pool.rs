@@ -50,6 +50,8 @@ pub struct SharedPools(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     volumes: BTreeMap<Uuid, Bytes>,
+    /// The pools that have each volume: two while it is being moved.
+    stored_in: BTreeSet<(Uuid, PathBuf)>,
     /// Bytes received so far, by upload.
     parts: BTreeMap<Uuid, u64>,
     /// The first bytes of each upload, which show whether it is a whole VM.
@@ -113,6 +115,12 @@ impl SimPools {
     /// Uids of all volumes.
     pub fn volumes(&self) -> Vec<Uuid> {
         self.lock().volumes.keys().copied().collect()
+    }
+
+    /// The directories of the pools that have a copy of a volume.
+    pub fn copies(&self, uid: Uuid) -> Vec<PathBuf> {
+        let state = self.lock();
+        state.stored_in.iter().filter(|(it, _)| *it == uid).map(|(_, pool)| pool.clone()).collect()
     }
 
     /// Size of a volume's file, zero if there is none.
@@ -202,7 +210,7 @@ impl Pools for SimPools {
         }
         self.check_mounted()?;
         let (all, node) = (self.on_shared(), Some(self.clone()));
-        if !all.lock().marked.contains(&pool.uid) {
+        if !pool.spec.kind.is_block() && !all.lock().marked.contains(&pool.uid) {
             return Err(Error::unavailable("the pool has no marker here"));
         }
         Ok(Arc::new(SimPool { path, all, node }))
@@ -252,6 +260,15 @@ struct SimPool {
 type VolumePayload = (Bytes, SimDisk);
 
 impl SimPool {
+    /// The machine that opened the pool.
+    fn world(&self) -> Option<&SimWorld> {
+        self.node.as_ref().unwrap_or(&self.all).world.as_ref()
+    }
+
+    fn has(&self, uid: Uuid) -> bool {
+        self.all.lock().stored_in.contains(&(uid, self.path.clone()))
+    }
+
     fn path_of(&self, uid: Uuid, format: DiskFormat) -> PathBuf {
         self.path.join("volumes").join(format!("{uid}.{}", format.as_str()))
     }
@@ -291,6 +308,7 @@ impl VolumeStore for SimPool {
     async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()> {
         self.all.check_space()?;
         let mut state = self.all.lock();
+        state.stored_in.insert((volume.uid, self.path.clone()));
         if state.volumes.insert(volume.uid, volume.size).is_none() {
             *state.created.entry(volume.uid).or_default() += 1;
         }
@@ -298,7 +316,7 @@ impl VolumeStore for SimPool {
     }
 
     async fn source(&self, uid: Uuid, format: DiskFormat) -> Result<DiskSource> {
-        if !self.all.lock().volumes.contains_key(&uid) {
+        if !self.has(uid) {
             return Err(Error::unavailable(format!("the file of volume {uid} is gone")));
         }
         Ok(DiskSource::File(self.path_of(uid, format)))
@@ -336,7 +354,10 @@ impl VolumeStore for SimPool {
     async fn delete_volume(&self, uid: Uuid) -> Result<()> {
         {
             let mut state = self.all.lock();
-            state.volumes.remove(&uid);
+            state.stored_in.remove(&(uid, self.path.clone()));
+            if state.stored_in.iter().all(|(other, _)| *other != uid) {
+                state.volumes.remove(&uid);
+            }
             state.incoming.remove(&uid);
             state.claims.retain(|(volume, _), _| *volume != uid);
         }
@@ -399,7 +420,7 @@ impl VolumeTransfers for SimPool {
     async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream> {
         self.source(uid, format).await?;
         let path = self.path_of(uid, format);
-        let disk = self.all.world.as_ref().map(|world| world.disk(&path)).unwrap_or_default();
+        let disk = self.world().map(|world| world.disk(&path)).unwrap_or_default();
         let payload: VolumePayload = (self.all.size(uid), disk);
         let payload =
             serde_json::to_vec(&payload).map_err(|error| Error::internal(error.to_string()))?;
@@ -424,19 +445,17 @@ impl VolumeTransfers for SimPool {
         let (size, disk): VolumePayload = serde_json::from_slice(&payload).map_err(cut)?;
         let disk = if keep == ReceiveMode::All { disk } else { SimDisk { written: 0, ..disk } };
         self.all.lock().volumes.insert(volume.uid, size);
-        if let Some(world) = &self.all.world {
+        self.all.lock().stored_in.insert((volume.uid, self.path.clone()));
+        if let Some(world) = self.world() {
             world.put_disk(&self.path_of(volume.uid, volume.format), Some(disk));
         }
         Ok(())
     }
 
     async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
-        {
-            let state = self.all.lock();
-            let is_by_other = state.incoming.get(&uid) != Some(&migration);
-            if state.volumes.contains_key(&uid) && is_by_other {
-                return Err(Error::conflict("there is a file of it already"));
-            }
+        let is_by_other = self.all.lock().incoming.get(&uid) != Some(&migration);
+        if self.has(uid) && is_by_other {
+            return Err(Error::conflict("there is a file of it already"));
         }
         self.delete_volume(uid).await?;
         self.all.lock().incoming.insert(uid, migration);

@@ -28,6 +28,21 @@ pub(super) async fn record(
     Ok(())
 }
 
+/// Cuts off the VM's earlier guests from its disks, where the storage can do that.
+pub(super) async fn evict_earlier_guests(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    vm: &Object<Vm>,
+) -> Result<()> {
+    for volume in machine::volumes(state, key, &vm.spec.disks)? {
+        let pool = node.pool(state, volume.spec.pool.as_str()).await?;
+        let evicted = pool.volumes().evict_clients(volume.meta.uid).await;
+        evicted.map_err(|error| with_volume_name(&volume, error))?;
+    }
+    Ok(())
+}
+
 /// Checks the claims without writing them. This is for an incoming process, whose guest still runs
 /// on the source and may stay there.
 pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<()> {

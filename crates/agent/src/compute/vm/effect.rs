@@ -10,6 +10,7 @@ use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
 use super::firmware::Firmware;
+use super::snapshot_disks::SnapshotDisks;
 use super::view::{Effect, GuestLease};
 use super::{bridges, claim, hotplug, machine, migration_effects, observe, snapshot};
 use crate::node::{Node, project_of};
@@ -149,6 +150,7 @@ async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
         check_ports(&machine)?;
     }
     claim::record(node, state, key, vm, &vm.spec.disks).await?;
+    claim::evict_earlier_guests(node, state, key, vm).await?;
     if vm.spec.driver.is_qemu() {
         context.firmware().seed_from_image().await?;
     }
@@ -242,13 +244,11 @@ async fn clean_up(context: EffectContext<'_>) -> Result<()> {
 async fn restore(context: EffectContext<'_>, name: &str) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
-    let snapshots = node.driver(vm).snapshots().ok_or_else(no_snapshots)?;
     let covered = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);
     let mut disks = vm.spec.disks.clone();
     // Disks attached after the snapshot stay unchanged.
     disks.retain(|disk| disk.volume.as_ref().is_some_and(|name| covered.contains(name)));
-    let drives = machine::drives(node, state, key, vm, &disks).await?;
-    snapshots.restore(&drives, snapshot.meta.uid).await?;
+    SnapshotDisks::of(context, &disks).await?.restore(snapshot.meta.uid).await?;
     context.firmware().restore(name).await?;
     // A restore shrinks a disk to its size at the time of the snapshot.
     for volume in machine::volumes(state, key, &disks)? {

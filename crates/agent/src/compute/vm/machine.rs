@@ -23,6 +23,7 @@ use crate::node::{Node, project_of};
 use crate::storage::image::replicate;
 use crate::storage::volume::backing;
 use crate::storage::volume_clone;
+use crate::storage::volume_move::check_settled;
 
 /// Linux reserves 64 MiB for 32-bit DMA if memory can appear above 4 GiB. Virtual devices do not
 /// use it, so a directly booted kernel is told to reserve 4 MiB.
@@ -71,6 +72,9 @@ fn readiness(
     }
     if status.unfinished_restore().is_some() && status.served_restore().is_none() {
         return Disks::Waiting(format!("volume \"{name}\" is being restored from a backup"));
+    }
+    if let Err(error) = check_settled(volume) {
+        return Disks::Waiting(error.message);
     }
     if let Some(copy) = volume_clone::in_progress(state, volume) {
         return Disks::Waiting(format!("volume \"{name}\" is being copied into \"{copy}\""));
@@ -238,6 +242,7 @@ pub(super) async fn drive(
     disk: &Disk,
 ) -> Result<Drive> {
     let mut volume = volume_of(state, key, disk)?;
+    check_settled(&volume)?;
     volume.spec.pool = storage_migration::pool_here(node, vm, &volume);
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     let format = volume.spec.format;

@@ -1,7 +1,6 @@
 //! Creates and deletes snapshots of a VM's disks, and reports their size and consistency.
 
-use novacron_driver::Handle;
-use novacron_driver::{Drive, Snapshots, while_frozen};
+use novacron_driver::{Handle, while_frozen};
 use novacron_model::compute::vm::{Disk, Exit, ExitCause, Runtime};
 use novacron_model::storage::snapshot::{Consistency, SnapshotData};
 use novacron_model::task::step;
@@ -9,8 +8,8 @@ use novacron_model::{Bytes, Error, Result, Snapshot as VmSnapshot, key};
 use novacron_store::Key;
 use uuid::Uuid;
 
-use super::effect::{EffectContext, no_snapshots};
-use super::machine;
+use super::effect::EffectContext;
+use super::snapshot_disks::SnapshotDisks;
 use super::view::SnapshotWork;
 use crate::node::project_of;
 use crate::report;
@@ -63,29 +62,19 @@ pub(super) fn disks(context: EffectContext<'_>) -> Vec<Disk> {
     disks
 }
 
-async fn drives(context: EffectContext<'_>) -> Result<Vec<Drive>> {
-    let EffectContext { node, state, key, vm, .. } = context;
-    machine::drives(node, state, key, vm, &disks(context)).await
-}
-
-fn snapshots(context: EffectContext<'_>) -> Result<&dyn Snapshots> {
-    context.node.driver(context.vm).snapshots().ok_or_else(no_snapshots)
-}
-
 async fn delete(context: EffectContext<'_>, tag: Uuid) -> Result<()> {
-    let snapshots = snapshots(context)?;
-    snapshots.delete(context.handle, &drives(context).await?, tag).await
+    SnapshotDisks::of(context, &disks(context)).await?.delete(tag).await
 }
 
 async fn take(context: EffectContext<'_>, tag: Uuid) -> Result<Taken> {
-    let (snapshots, drives) = (snapshots(context)?, drives(context).await?);
+    let covered = SnapshotDisks::of(context, &disks(context)).await?;
     let consistent = if let Some(handle) = context.handle {
-        take_live(context, handle, &drives, tag).await?
+        take_live(context, handle, &covered, tag).await?
     } else {
-        snapshots.take(None, &drives, tag).await?;
+        covered.take(tag).await?;
         check_clean_shutdown(&context.vm.status.runtime.clone().unwrap_or_default())
     };
-    let size = snapshots.size(&drives, tag).await;
+    let size = covered.size(tag).await;
     if let Err(error) = &size {
         context.node.progress.write(tag, format!("not measured: {error}"));
     }
@@ -95,13 +84,12 @@ async fn take(context: EffectContext<'_>, tag: Uuid) -> Result<Taken> {
 async fn take_live(
     context: EffectContext<'_>,
     handle: &Handle,
-    drives: &[Drive],
+    covered: &SnapshotDisks<'_>,
     tag: Uuid,
 ) -> Result<Result<()>> {
-    let snapshots = snapshots(context)?;
     // A snapshot left by a crashed daemon may not have the consistency that this one reports.
-    snapshots.delete(Some(handle), drives, tag).await?;
-    let take = snapshots.take(Some(handle), drives, tag);
+    covered.delete(tag).await?;
+    let take = covered.take(tag);
     let (taken, consistent) = while_frozen(&**context.node.driver(context.vm), handle, take).await;
     taken?;
     if let Err(error) = &consistent {

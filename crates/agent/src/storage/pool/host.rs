@@ -30,7 +30,8 @@ use super::{
 /// Read size in bytes. Each read is handed to another thread, so few large reads are faster.
 const READ: usize = 1 << 20;
 
-/// Opens directory pools; a pool without its own path is stored under `<data>/pools`.
+/// Opens this machine's pools. A directory pool without its own path is stored under
+/// `<data>/pools`, and the local files of other kinds under `<data>/block-pools`.
 pub struct HostPools {
     data: PathBuf,
     qemu_img: QemuImg,
@@ -64,6 +65,11 @@ impl HostPools {
 #[async_trait]
 impl Pools for HostPools {
     async fn open(&self, pool: &Opening<'_>) -> Result<Arc<dyn Pool>> {
+        if pool.spec.kind.is_block() {
+            let state_dir = self.data.join("block-pools").join(pool.uid.to_string());
+            let opened = super::block::Block::open(pool, state_dir, self.qemu_img.clone()).await?;
+            return Ok(Arc::new(opened));
+        }
         let (path, qemu_img) = (self.path(pool), self.qemu_img.clone());
         let pool = if pool.spec.shared {
             DirPool::open_shared(path, qemu_img, share(pool)).await?
@@ -322,7 +328,7 @@ impl ImageStore for Dir {
     }
 }
 
-fn stream_file(file: File) -> ByteStream {
+pub(super) fn stream_file(file: File) -> ByteStream {
     let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(file), READ);
     let broken = |error| Error::internal(format!("the pool cannot be read: {error}"));
     chunks.map(move |chunk| chunk.map_err(broken)).boxed()

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use novacron_model::storage::pool::PoolInitializer;
-use novacron_model::{Error, Node as NodeKind, Object, Pool as PoolKind, Result, key};
+use novacron_model::{Error, Node as NodeKind, Object, Pool as PoolKind, Result, Secret, key};
 use novacron_store::{Key, Precondition, Snapshot, object};
 
 use super::{Opening, Pool};
@@ -16,8 +16,13 @@ const SECTION: &str = "founder";
 
 pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn Pool>> {
     let (name, uid) = (pool.name(), pool.meta.uid);
-    let opening = Opening { name, uid, spec: &pool.spec, node: node.name() };
-    if pool.spec.shared {
+    let mut spec = pool.spec.clone();
+    if let Some(secret) = spec.rbd.as_mut().and_then(|rbd| rbd.key.as_mut()) {
+        let owner = Key::from(key::object::<PoolKind>(None, name));
+        *secret = Secret::Plain(node.config.secrets.open(&owner, secret).await?);
+    }
+    let opening = Opening { name, uid, spec: &spec, node: node.name() };
+    if spec.shared && !spec.kind.is_block() {
         initialize_pool(node, &opening).await?;
     }
     node.config.pools.open(&opening).await

@@ -20,7 +20,8 @@ pub trait VolumeStore: Send + Sync {
     /// Where the volume's data is; an error if the data is missing.
     async fn source(&self, uid: Uuid, format: DiskFormat) -> Result<DiskSource>;
 
-    /// Grows a volume that no guest uses to at least `size`; returns the new size.
+    /// Grows a block device, or another volume that no guest uses, to at least `size`; returns the
+    /// new size.
     async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes>;
 
     /// Records the VM and epoch that are about to open a volume that other nodes can also open.
@@ -30,10 +31,21 @@ pub trait VolumeStore: Send + Sync {
     /// Fails if [`Self::claim`] would fail, but records nothing.
     async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()>;
 
+    /// Cuts off all clients that have the volume open, if the storage can do that. It is called
+    /// before a guest starts, so any such client belongs to a failed node or a dead process.
+    async fn evict_clients(&self, _uid: Uuid) -> Result<()> {
+        Ok(())
+    }
+
     /// The bytes that the volume occupies in the pool.
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes>;
 
     async fn delete_volume(&self, uid: Uuid) -> Result<()>;
+
+    /// Without it, the driver keeps snapshots inside qcow2 files.
+    fn snapshots(&self) -> Option<&dyn VolumeSnapshots> {
+        None
+    }
 
     fn clones(&self) -> Option<&dyn VolumeClones> {
         None
@@ -58,6 +70,20 @@ pub trait VolumeStore: Send + Sync {
     fn require_transfers(&self) -> Result<&dyn VolumeTransfers> {
         self.transfers().ok_or_else(|| Error::unsupported("the pool cannot migrate volumes"))
     }
+}
+
+/// The storage system's own snapshots of single volumes.
+#[async_trait]
+pub trait VolumeSnapshots: Send + Sync {
+    async fn has_snapshot(&self, uid: Uuid, tag: Uuid) -> Result<bool>;
+
+    /// Takes a snapshot unless it exists, also while a guest writes to the volume.
+    async fn ensure_snapshot(&self, uid: Uuid, tag: Uuid) -> Result<()>;
+
+    async fn delete_snapshot(&self, uid: Uuid, tag: Uuid) -> Result<()>;
+
+    /// Gives a volume that no guest uses the content and the size of its snapshot.
+    async fn restore_snapshot(&self, uid: Uuid, tag: Uuid) -> Result<()>;
 }
 
 /// Copies volumes within a pool.

@@ -31,7 +31,7 @@ pub(crate) struct PlacementConstraints {
     pub(super) unplaced_volumes: Vec<(String, Object<Volume>)>,
     /// Keys of the volumes in shared pools. They are reassigned to the VM's node.
     pub(super) shared_volumes: Vec<String>,
-    /// The shared pools that the VM's volumes and images are in.
+    /// The pools of the VM's volumes and images that some nodes may lack.
     pub(super) pools: Vec<Object<Pool>>,
     /// For each image in a local pool, the nodes that have a copy.
     pub(super) image_nodes: Vec<BTreeSet<Name>>,
@@ -181,6 +181,7 @@ fn constrain_by_volume(
             constraints.shared_volumes.push(volume_key);
             constraints.pools.push(pool);
         } else if unused_volume::is_movable(state, &volume_key, &volume) {
+            constraints.pools.extend(storage_placement::restricted(state, &volume.spec.pool)?);
             images.extend(volume.spec.image);
         } else {
             let (display_name, node) = (display_ref(&volume.reference()), location.node.clone());
@@ -188,7 +189,7 @@ fn constrain_by_volume(
         }
         return Ok(());
     }
-    constraints.pools.extend(shared);
+    constraints.pools.extend(storage_placement::restricted(state, &volume.spec.pool)?);
     if let Some(source) = volume_copy::source(state, project, &volume)?
         && let Some(location) = &source.status.location
     {

@@ -60,7 +60,11 @@ fn pool_of(
         return Ok(Some(volume.spec.pool.clone()));
     }
     let stored = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
-    Ok(stored.map(|volume| volume.spec.pool))
+    let Some(volume) = stored else { return Ok(None) };
+    // A volume that is moving must be safe in both pools.
+    let is_shared = crate::storage::storage_placement::shared(state, &volume.spec.pool)?.is_some();
+    let target = volume.status.moving.map(|moving| moving.to).filter(|_| is_shared);
+    Ok(Some(target.unwrap_or(volume.spec.pool)))
 }
 
 /// Whether the VM has forwarded host ports that would move to another node on failover.

@@ -130,6 +130,7 @@ pub fn restore(
     let order = orders.restore;
     let mut admitted = admit_action(request, vm, vm.clone(), &orders, Action::Restore, order)?;
     require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
+    crate::storage::volume_move::check_no_disk_moving(request.state, &project, vm)?;
     volume_copy::require_no_disk_copies(request.state, &mut admitted.txn, &project, vm)?;
     Ok(admitted)
 }

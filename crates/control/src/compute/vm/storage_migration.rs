@@ -12,7 +12,7 @@ use super::migrate::refused;
 use crate::admission::{ProjectRef, require_unchanged};
 use crate::compute::scheduler::PlacementConstraints;
 use crate::index::{self, row};
-use crate::storage::volume_copy;
+use crate::storage::{storage_placement, volume_copy};
 
 /// Validates the destination pool.
 pub(super) fn check_pool(
@@ -29,6 +29,15 @@ pub(super) fn check_pool(
     };
     if pool.spec.shared {
         return bad(format!("pool \"{name}\" is shared; disks migrate only into local pools"));
+    }
+    let qcow2 = constraints.local.iter().find(|it| it.volume.spec.format == DiskFormat::Qcow2);
+    if let Some(local) = qcow2.filter(|_| pool.spec.kind.is_block()) {
+        let volume = local.volume.name();
+        let message =
+            format!("volume \"{volume}\" is qcow2, and volumes in pool \"{name}\" are raw");
+        return Err(
+            Error::invalid("pool", message).hint("migrate first, then run `novacron volume move`")
+        );
     }
     if constraints.local.is_empty() {
         let vm = vm.name();
@@ -104,6 +113,9 @@ pub(super) fn disks_to_move(
     let mut disks = Vec::with_capacity(constraints.local.len());
     for volume in constraints.local.iter().map(|local| &local.volume) {
         require_unchanged(txn, Some(project.uid), volume);
+        if storage_placement::is_block(state, &volume.spec.pool)? {
+            require_no_snapshots(state, txn, vm, volume.name())?;
+        }
         let image = match volume.spec.image.as_ref() {
             Some(name) if volume.spec.format == DiskFormat::Qcow2 => {
                 object::get::<Image>(state, Some(project.uid), name.as_str())?
@@ -119,6 +131,23 @@ pub(super) fn disks_to_move(
         });
     }
     Ok(disks)
+}
+
+/// Requires that a VM with a thin volume has no snapshots, which would stay behind.
+fn require_no_snapshots(
+    state: &StateSnapshot,
+    txn: &mut Txn,
+    vm: &Object<Vm>,
+    volume: &str,
+) -> Result<()> {
+    let (name, value) = row(index::VM, &vm.meta.uid);
+    if !object::indexed::<Snapshot>(state, &name, &value).is_empty() {
+        let reason =
+            format!("has snapshots, and those of LVM volume \"{volume}\" cannot be copied");
+        return Err(refused(vm, &reason).hint("delete its snapshots first"));
+    }
+    txn.preconditions.push(Precondition::NoIndex(name, value));
+    Ok(())
 }
 
 /// The total used bytes of the local disks.

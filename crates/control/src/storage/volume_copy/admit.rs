@@ -11,6 +11,7 @@ use crate::admission::{
     ProjectRef, Request, check_not_deleting, require_unchanged, require_unchanged_record,
 };
 use crate::compute::vm;
+use crate::storage::storage_placement::is_block;
 use crate::storage::volume::ATTACHMENT;
 
 /// Validates the source of a new volume and fills omitted fields from it. `path` is the spec's
@@ -38,7 +39,7 @@ pub(crate) fn resolve_source(
     require_unchanged(txn, Some(project.uid), &found);
     let snapshot_uid = match (&source.snapshot, temporary) {
         (_, Some(temporary)) => {
-            check_format(&found, &field)
+            check_format(request, &found, &field)
                 .map_err(|error| error.hint("stop its VM, then clone the VM"))?;
             Some(temporary.meta.uid)
         }
@@ -127,7 +128,7 @@ fn resolve_snapshot(
     let field = format!("{path}.source.snapshot");
     let short = source.snapshot.as_ref().map_or("", |name| name.as_str());
     let name = volume.name();
-    check_format(volume, &field)?;
+    check_format(request, volume, &field)?;
     let Some(vm) = attached_vm(request.state, project, volume)? else {
         let message = format!("volume \"{name}\" is not attached to a VM and has no snapshots");
         return Err(Error::conflict(message).at(field).hint("copy it without naming a snapshot"));
@@ -150,8 +151,8 @@ fn resolve_snapshot(
     Ok(snapshot.meta.uid)
 }
 
-fn check_format(volume: &Object<Volume>, field: &str) -> Result<()> {
-    if volume.spec.format == DiskFormat::Qcow2 {
+fn check_format(request: &Request<'_>, volume: &Object<Volume>, field: &str) -> Result<()> {
+    if volume.spec.format == DiskFormat::Qcow2 || is_block(request.state, &volume.spec.pool)? {
         return Ok(());
     }
     let message = format!("volume \"{}\" is raw and has no snapshots", volume.name());

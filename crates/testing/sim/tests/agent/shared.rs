@@ -33,7 +33,12 @@ async fn the_first_node_that_finds_the_directory_marks_it_and_others_join_when_t
     let fixture = Fixture::new().await;
     fixture.machine.pools.unmount(true);
     let node = second(&fixture).await;
-    let spec = PoolSpec { kind: PoolKind::Dir, path: Some("/srv/nfs".to_owned()), shared: true };
+    let spec = PoolSpec {
+        kind: PoolKind::Dir,
+        path: Some("/srv/nfs".to_owned()),
+        shared: true,
+        ..PoolSpec::default()
+    };
     fixture.user.create::<Pool>("nfs", spec).await.unwrap();
     fixture
         .wait_until("n2's report", |fixture| {

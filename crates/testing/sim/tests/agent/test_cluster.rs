@@ -133,8 +133,12 @@ impl TestCluster {
                 register(&self.store.snapshot(), now, Uuid::now_v7(), &name(member_id), spec);
             self.store.commit(node.unwrap()).await.unwrap();
         }
-        let spec =
-            PoolSpec { kind: PoolKind::Dir, path: Some("/srv/nfs".to_owned()), shared: true };
+        let spec = PoolSpec {
+            kind: PoolKind::Dir,
+            path: Some("/srv/nfs".to_owned()),
+            shared: true,
+            ..PoolSpec::default()
+        };
         self.user.create::<Pool>(SHARED, spec).await.unwrap();
         self.heal().await;
         self.wait_until("the cluster", |cluster| {

@@ -1,0 +1,252 @@
+//! Moves a volume to another pool of this node: reports each step, and deletes the obsolete copy.
+//! [`novacron_model::storage::volume_move`] shows the steps, and [`copy`] fills the target.
+//!
+//! A copy is deleted only after the other one was seen to exist, and never while a guest uses it.
+//! That holds even if the cluster's state was restored to the middle of a finished move.
+
+mod copy;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_driver::Handle;
+use novacron_driver::disk_move::DiskMoves;
+use novacron_model::compute::vm::Run;
+use novacron_model::storage::volume_move::{MOVED, MOVING, MoveReport, MoveState, VolumeMove};
+use novacron_model::task::step;
+use novacron_model::{Error, Name, Object, Result, Vm, Volume, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+use tokio::time::sleep;
+
+use crate::compute::vm;
+use crate::node::{Node, project_of};
+use crate::report;
+use crate::storage::pool::Pool;
+use crate::storage::volume_lock::VolumeLockGuard;
+
+/// How often the store is checked for a change that the move waits for.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a copy checks whether it must stop, and how soon a report is sent again.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Fails while a move may be about to change the volume's pool.
+pub(crate) fn check_settled(volume: &Object<Volume>) -> Result<()> {
+    let Some(moving) = volume.unsettled_move() else { return Ok(()) };
+    let message = format!("volume \"{}\" is moving to pool \"{}\"", volume.name(), moving.to);
+    Err(Error::unavailable(message))
+}
+
+struct Mover<'a> {
+    node: &'a Node,
+    key: &'a Key,
+    /// As it was when this pass began.
+    volume: &'a Object<Volume>,
+    moving: &'a VolumeMove,
+    /// The report that is stored.
+    reported: Option<MoveReport>,
+}
+
+/// Continues the move from its stored step to its end. After an error, it must be called again.
+pub(super) async fn run(
+    node: &Node,
+    key: &Key,
+    volume: &Object<Volume>,
+    moving: &VolumeMove,
+) -> Result<()> {
+    let uid = volume.meta.uid;
+    let mut mover = Mover { node, key, volume, moving, reported: volume.status.moved.clone() };
+    if mover.last_report().cleaned {
+        node.progress.clear(uid);
+        return Ok(());
+    }
+    let mut locks = VolumeLockGuard::new();
+    if mover.last_report().state == MoveState::Copying {
+        let decided = match mover.copy_to_target(&mut locks).await? {
+            Ok(()) => MoveReport { state: MoveState::Copied, ..mover.last_report() },
+            // The next daemon continues the move.
+            Err(_) if node.shutdown.is_cancelled() => return Ok(()),
+            Err(error) => {
+                MoveReport { state: MoveState::Aborted, error: Some(error), ..mover.last_report() }
+            }
+        };
+        mover.store_report(decided).await?;
+    }
+    let cleaned = if mover.last_report().state == MoveState::Copied {
+        mover.remove_source().await
+    } else {
+        drop(locks);
+        mover.remove_target().await
+    };
+    cleaned.inspect_err(|error| node.progress.write(uid, format!("retrying: {error}")))?;
+    mover.store_report(MoveReport { cleaned: true, ..mover.last_report() }).await?;
+    node.progress.clear(uid);
+    Ok(())
+}
+
+impl Mover<'_> {
+    fn last_report(&self) -> MoveReport {
+        let first =
+            MoveReport { state: MoveState::Copying, attempt: 0, error: None, cleaned: false };
+        self.reported.clone().unwrap_or(first)
+    }
+
+    fn driver(&self) -> Result<&dyn DiskMoves> {
+        let missing = || Error::unsupported("this node's driver cannot move disks");
+        self.node.config.hypervisor.disk_moves().ok_or_else(missing)
+    }
+
+    async fn pool(&self, name: &Name) -> Result<Arc<dyn Pool>> {
+        self.node.pool(&self.node.store.snapshot(), name.as_str()).await
+    }
+
+    async fn guest(&self) -> Result<Option<Handle>> {
+        let Some(attachment) = &self.volume.status.attachment else { return Ok(None) };
+        self.node.config.hypervisor.find(attachment.vm_uid).await
+    }
+
+    /// The volume in `state`, if it is on this node and has this move.
+    fn current(&self, state: &Snapshot) -> Result<Object<Volume>> {
+        let volume = object::by_key::<Volume>(state, self.key.as_str())?.filter(|volume| {
+            volume.status.location.as_ref().is_some_and(|it| it.node == self.node.config.node)
+                && volume.status.moving.as_ref().is_some_and(|it| it.task == self.moving.task)
+        });
+        volume.ok_or_else(|| Error::conflict("the move is no longer assigned to this node"))
+    }
+
+    /// Fails if the copy must stop. Without a guest, it stops for a VM that waits to start.
+    fn check_wanted(&self, has_guest: bool) -> Result<()> {
+        let state = self.node.store.snapshot();
+        let volume = self.current(&state)?;
+        let owner = match volume.status.attachment.as_ref().filter(|_| !has_guest) {
+            Some(it) => object::get::<Vm>(&state, Some(project_of(self.key)?), it.vm.as_str())?,
+            None => None,
+        };
+        let reason = if self.node.shutdown.is_cancelled() {
+            "the daemon is shutting down"
+        } else if volume.status.moving.is_some_and(|moving| moving.cancelled) {
+            "the move was cancelled"
+        } else if volume.meta.deleting.is_some() {
+            "the volume is being deleted"
+        } else if self.moving.node != self.node.config.node {
+            "its VM failed over to another node"
+        } else if owner.is_some_and(|it| it.spec.run != Run::Stopped && !vm::is_idle(&it)) {
+            "its VM started or restarted during the move"
+        } else {
+            return Ok(());
+        };
+        Err(self.not_moved(reason))
+    }
+
+    fn not_moved(&self, reason: &str) -> Error {
+        let (name, pool) = (self.volume.name(), &self.moving.from);
+        Error::conflict(format!("volume \"{name}\" stays in pool \"{pool}\": {reason}"))
+            .hint("start the move again")
+    }
+
+    /// Replaces the stored report, and retries until the outcome is known. Fails if another report
+    /// is stored, such as a late one of a daemon that died.
+    async fn store_report(&mut self, new: MoveReport) -> Result<()> {
+        loop {
+            let state = self.node.store.snapshot();
+            let status = self.current(&state)?.status;
+            if status.moved.as_ref() == Some(&new) {
+                break;
+            }
+            let is_cancelled = status.moving.is_some_and(|moving| moving.cancelled);
+            if status.moved != self.reported || (is_cancelled && new.state == MoveState::Copied) {
+                return Err(Error::conflict("the move has changed meanwhile"));
+            }
+            match self.node.commit(self.report_txn(&state, &new)?).await {
+                Ok(()) => break,
+                Err(error) if self.node.shutdown.is_cancelled() => {
+                    return Err(Error::unavailable(error.to_string()));
+                }
+                Err(error) => report::warn(self.key, &error),
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+        self.reported = Some(new);
+        Ok(())
+    }
+
+    fn report_txn(&self, state: &Snapshot, new: &MoveReport) -> Result<Txn> {
+        let mut txn = report::section(state, self.key, MOVED, new)?;
+        for section in [MOVING, MOVED, "location"] {
+            let section = key::section(self.key.as_str(), section);
+            txn.preconditions.push(report::unchanged(state, &section));
+        }
+        // A full store must not keep the guest's I/O held.
+        txn.frees = true;
+        if new.cleaned {
+            report::add_log(&mut txn, self.node, state, self.key, self.volume.meta.uid)?;
+        }
+        Ok(txn)
+    }
+
+    /// Waits until this node's view of the volume has the last report and satisfies `is_reached`.
+    async fn wait_for_view(&self, is_reached: impl Fn(&Object<Volume>) -> bool) -> Result<()> {
+        while !self.node.shutdown.is_cancelled() {
+            let volume = self.current(&self.node.store.snapshot())?;
+            if volume.status.moved == self.reported && is_reached(&volume) {
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Err(Error::unavailable("the daemon is shutting down"))
+    }
+
+    async fn remove_source(&self) -> Result<()> {
+        let (uid, moving, guest) = (self.volume.meta.uid, self.moving, self.guest().await?);
+        if let Some(handle) = &guest {
+            self.driver()?.switch(handle, moving.task).await?;
+        }
+        self.node.progress.step(uid, step::CLEAN_UP);
+        self.pool(&moving.to).await?.volumes().source(uid, moving.to_format).await?;
+        let from = self.pool(&moving.from).await?;
+        if let Some(handle) = &guest
+            && let Ok(source) = from.volumes().source(uid, moving.from_format).await
+            && !self.driver()?.close_unused(handle, &source).await?
+        {
+            tracing::error!(key = %self.key, "killing a guest that kept its old disk");
+            self.node.config.hypervisor.destroy(handle).await?;
+        }
+        self.wait_for_view(|volume| volume.spec.pool == moving.to).await?;
+        from.volumes().delete_volume(uid).await
+    }
+
+    async fn remove_target(&self) -> Result<()> {
+        let (uid, moving, guest) = (self.volume.meta.uid, self.moving, self.guest().await?);
+        self.node.progress.step(uid, step::ROLL_BACK);
+        if self.last_report().attempt > 0 {
+            if let Some(handle) = &guest {
+                self.driver()?.abandon(handle, moving.task).await?;
+            }
+            if !self.discard_target(guest.as_ref()).await? {
+                let text =
+                    format!("kept the copy in pool \"{}\": it may be the only one", moving.to);
+                self.node.progress.write(uid, text);
+            }
+        }
+        self.wait_for_view(|_| true).await
+    }
+
+    /// Deletes a target that this move created. Returns `false` if it is not safe to do so.
+    async fn discard_target(&self, guest: Option<&Handle>) -> Result<bool> {
+        let (uid, moving) = (self.volume.meta.uid, self.moving);
+        let (from, to) = (self.pool(&moving.from).await?, self.pool(&moving.to).await?);
+        if from.volumes().source(uid, moving.from_format).await.is_err() {
+            // The source is missing only if its pool works.
+            return from.usage().await.map(|_| false);
+        }
+        if let Some(handle) = guest {
+            match to.volumes().source(uid, moving.to_format).await {
+                Ok(target) if !self.driver()?.close_unused(handle, &target).await? => {
+                    return Ok(false);
+                }
+                Ok(_) => {}
+                Err(_) => drop(to.usage().await?),
+            }
+        }
+        to.volumes().require_transfers()?.discard_incoming(uid, moving.task).await.map(|()| true)
+    }
+}

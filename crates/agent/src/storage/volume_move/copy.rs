@@ -1,0 +1,224 @@
+//! Fills the target of a move.
+//!
+//! | volume | method |
+//! |---|---|
+//! | in use by a guest | a mirror; a file with snapshots is copied first |
+//! | stopped, and stays a file with the same format and backing image | the file is copied |
+//! | stopped, otherwise | its content is converted |
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use novacron_driver::Handle;
+use novacron_driver::backup::DiskLayers;
+use novacron_driver::disk_move::{DiskMove, MirrorStatus};
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::storage::volume_move::MoveReport;
+use novacron_model::task::{Live, step};
+use novacron_model::{Bytes, Error, Pool as PoolKind, Result};
+use novacron_storage::ReceiveMode;
+use novacron_store::object;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{CHECK_INTERVAL, Mover, POLL_INTERVAL};
+use crate::storage::pool::PoolVolumeRequest;
+use crate::storage::volume::{backing, grow};
+use crate::storage::volume_lock::VolumeLockGuard;
+
+/// With less than this left, a mirror may be ready before the next regular check.
+const NEARLY_DONE: Bytes = Bytes::mib(256);
+const WAIT_FOR_VOLUME: &str = "waiting for other work on the volume";
+const SWITCH: &str = "switching to the new disk";
+
+impl Mover<'_> {
+    /// Locks the volume and makes the target equal to it. A guest's I/O is held afterwards. The
+    /// outer error is retried, and the inner one aborts the move.
+    pub(super) async fn copy_to_target(
+        &mut self,
+        locks: &mut VolumeLockGuard,
+    ) -> Result<Result<()>> {
+        let uid = self.volume.meta.uid;
+        self.node.progress.step(uid, WAIT_FOR_VOLUME);
+        let locked = async { Ok(self.node.volume_locks.lock(vec![uid]).await) };
+        match self.while_wanted(locked).await {
+            Ok(guards) => *locks = guards,
+            Err(error) => return Ok(Err(error)),
+        }
+        let guest = self.guest().await?;
+        if let Err(error) = self.check_wanted(guest.is_some()).and(self.driver().map(drop)) {
+            return Ok(Err(error));
+        }
+        let is_adopted = match &guest {
+            Some(handle) => self.driver()?.mirror_status(handle, self.moving.task).await?.is_some(),
+            None => false,
+        };
+        if !is_adopted {
+            // This invalidates a `Copied` of an earlier attempt that is still on its way.
+            let last = self.last_report();
+            self.store_report(MoveReport { attempt: last.attempt + 1, ..last }).await?;
+            self.wait_for_view(|_| true).await?;
+        }
+        let copied = self.copy(guest.as_ref(), is_adopted).await;
+        if copied.is_err() && guest.is_some() && self.guest().await? != guest {
+            return Ok(Err(self.not_moved("its guest exited during the move")));
+        }
+        Ok(copied)
+    }
+
+    /// Runs work that can be dropped, until it ends or the copy must stop.
+    async fn while_wanted<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let mut work = Box::pin(work);
+        loop {
+            if let Ok(result) = tokio::time::timeout(CHECK_INTERVAL, &mut work).await {
+                return result;
+            }
+            self.check_wanted(self.guest().await?.is_some())?;
+        }
+    }
+
+    async fn copy(&self, guest: Option<&Handle>, is_adopted: bool) -> Result<()> {
+        let (node, moving, uid) = (self.node, self.moving, self.volume.meta.uid);
+        let state = node.store.snapshot();
+        let (from, to) = (self.pool(&moving.from).await?, self.pool(&moving.to).await?);
+        let image = backing(node, &state, self.key, &self.volume.spec).await?;
+        let source = DiskLayers {
+            source: from.volumes().source(uid, moving.from_format).await?,
+            format: moving.from_format,
+            backing: image.clone().map(|image| (DiskSource::File(image.path), image.format)),
+        };
+        let live = match guest {
+            Some(handle) if self.driver()?.has_disk(handle, &source.source).await? => Some(handle),
+            _ => None,
+        };
+        let size = grow(node, &state, self.volume, live, self.volume.spec.size).await?;
+        let image = image.filter(|_| moving.backed);
+        let request = PoolVolumeRequest { uid, size, format: moving.to_format, image };
+        let to_spec = object::expect::<PoolKind>(&state, None, moving.to.as_str())?.spec;
+        let is_same_file = matches!(source.source, DiskSource::File(_))
+            && !to_spec.kind.is_block()
+            && moving.from_format == moving.to_format
+            && source.backing.is_some() == moving.backed;
+        if live.is_none() {
+            self.check_bitmaps_move(&source).await?;
+        }
+        if !is_adopted {
+            let keep = match live {
+                None => is_same_file.then_some(ReceiveMode::All),
+                Some(_) => moving.snapshots.then_some(ReceiveMode::Snapshots),
+            };
+            self.create_target(guest, &request, keep).await?;
+            if keep == Some(ReceiveMode::All) {
+                return Ok(());
+            }
+        }
+        let target = DiskLayers {
+            source: to.volumes().source(uid, moving.to_format).await?,
+            format: moving.to_format,
+            backing: source.backing.clone().filter(|_| moving.backed),
+        };
+        let (id, shared, bandwidth) = (moving.task, to_spec.shared, moving.bandwidth);
+        let plan = DiskMove { id, from: source, to: target, size, shared, bandwidth };
+        let Some(handle) = live else { return self.convert(&plan).await };
+        if !is_adopted {
+            if matches!(plan.to.source, DiskSource::Block(_)) {
+                // LVM rounds sizes up, and a mirror needs equal ones.
+                let rounded = to.volumes().grow_volume(uid, moving.to_format, size).await?;
+                grow(node, &state, self.volume, live, rounded).await?;
+            }
+            self.driver()?.start_mirror(handle, &plan).await?;
+        }
+        self.follow_mirror(handle, &plan).await
+    }
+
+    /// A raw disk keeps dirty bitmaps only in its guest's process.
+    async fn check_bitmaps_move(&self, source: &DiskLayers) -> Result<()> {
+        let may_lose =
+            self.moving.to_format == DiskFormat::Raw && !self.moving.reset_change_tracking;
+        let backups = self.node.config.hypervisor.backups().filter(|_| may_lose);
+        let Some(backups) = backups else { return Ok(()) };
+        if backups.bitmaps(None, source).await?.iter().any(|bitmap| bitmap.consistent) {
+            let reason = "a raw volume cannot store the change tracking of its backups";
+            return Err(self.not_moved(reason).hint(
+                "move it while its VM runs, or pass --reset-change-tracking; the next backup then \
+                 reads the whole volume",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Creates an empty target, or one with the part `keep` of the source's file.
+    async fn create_target(
+        &self,
+        guest: Option<&Handle>,
+        request: &PoolVolumeRequest,
+        keep: Option<ReceiveMode>,
+    ) -> Result<()> {
+        let (moving, uid) = (self.moving, request.uid);
+        self.node.progress.step(uid, step::MAKE_DISK);
+        if self.last_report().attempt > 1 && !self.discard_target(guest).await? {
+            return Err(self.not_moved("the guest uses the copy in the target pool"));
+        }
+        let (from, to) = (self.pool(&moving.from).await?, self.pool(&moving.to).await?);
+        let transfers = to.volumes().require_transfers()?;
+        transfers.prepare_incoming(uid, moving.task).await?;
+        let Some(keep) = keep else { return to.volumes().ensure_volume(request).await };
+        let total = from.volumes().volume_used(uid).await?.0;
+        let file = from.volumes().require_transfers()?.send_volume(uid, request.format).await?;
+        let name = if keep == ReceiveMode::All { step::COPY_DISK } else { step::COPY_SNAPSHOTS };
+        let (progress, bandwidth) = (self.node.progress.clone(), moving.bandwidth);
+        let (started, mut sent) = (Instant::now(), 0_u64);
+        let throttled = file.then(move |piece| {
+            sent += piece.as_ref().map_or(0, |piece| piece.len() as u64);
+            progress.set(uid, Live::at(name, sent.min(total), total));
+            let due = bandwidth.map(|limit| started + transfer_time(sent, limit));
+            async move {
+                if let Some(due) = due {
+                    sleep_until(due).await;
+                }
+                piece
+            }
+        });
+        self.while_wanted(transfers.receive_volume(request, throttled.boxed(), keep)).await
+    }
+
+    async fn convert(&self, plan: &DiskMove) -> Result<()> {
+        let (uid, size) = (self.volume.meta.uid, plan.size.0);
+        let mut progress = |percent: u64| {
+            self.node.progress.set(uid, Live::at(step::COPY_DISK, size / 100 * percent, size));
+        };
+        self.while_wanted(self.driver()?.copy_stopped(plan, &mut progress)).await
+    }
+
+    /// Waits until the mirror is ready, and holds the disk.
+    async fn follow_mirror(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
+        let (driver, uid) = (self.driver()?, self.volume.meta.uid);
+        let (mut first_pass, mut is_synchronous) = (None, false);
+        loop {
+            self.check_wanted(true)?;
+            let (done, total) = match driver.mirror_status(handle, plan.id).await? {
+                Some(MirrorStatus::Copying { done, total }) => (done.0, total.0),
+                Some(MirrorStatus::Ready) => break,
+                Some(MirrorStatus::Failed(error)) => return Err(error),
+                None => return Err(Error::unavailable("the copy of the disk has disappeared")),
+            };
+            self.node.progress.set(uid, Live::at(step::COPY_DISK, done, total));
+            first_pass = first_pass.or((total > 0).then_some(total));
+            // The guest writes at full speed until the data that was there has been copied once.
+            if !is_synchronous && first_pass.is_some_and(|first_pass| done >= first_pass) {
+                driver.synchronize_writes(handle, plan.id).await?;
+                is_synchronous = true;
+            }
+            let is_nearly_done =
+                total.saturating_sub(done) < NEARLY_DONE.0 && plan.bandwidth.is_none();
+            sleep(if is_nearly_done { POLL_INTERVAL } else { CHECK_INTERVAL }).await;
+        }
+        self.node.progress.step(uid, SWITCH);
+        driver.synchronize_writes(handle, plan.id).await?;
+        driver.hold(handle, plan).await
+    }
+}
+
+fn transfer_time(bytes: u64, per_second: Bytes) -> Duration {
+    Duration::from_millis(bytes.saturating_mul(1000) / per_second.0.max(1))
+}

@@ -1,0 +1,43 @@
+//! `novacron volume move`
+
+use clap::Args;
+use novacron_model::Bytes;
+use serde_json::json;
+
+use super::volume::{DiskFormat, NOUN};
+use crate::args::{WaitArgs, bandwidth, put};
+use crate::client::ApiRequest;
+use crate::failure::Result;
+use crate::session::Session;
+use crate::task;
+
+#[derive(Debug, Clone, Args)]
+pub struct MoveArgs {
+    /// Name of the volume
+    #[arg(value_name = "VOLUME")]
+    name: String,
+    /// Target pool
+    #[arg(long)]
+    pool: String,
+    /// Limit of the copy in bytes per second (100MiB); 0 for no limit
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
+    bandwidth: Option<Bytes>,
+    /// Format in a directory pool [default: unchanged; qcow2 from an LVM or RBD pool]
+    #[arg(long, value_enum)]
+    format: Option<DiskFormat>,
+    /// Move even if the next backup must then read the whole volume
+    #[arg(long)]
+    reset_change_tracking: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+pub(super) async fn move_to_pool(session: &Session, args: &MoveArgs) -> Result<()> {
+    let mut body = json!({"pool": args.pool, "reset_change_tracking": args.reset_change_tracking});
+    put(&mut body, "bandwidth", args.bandwidth.map(|limit| limit.0).filter(|limit| *limit > 0));
+    put(&mut body, "format", args.format.map(DiskFormat::api_name));
+    let path = NOUN.path(&session.project, &args.name);
+    let response = session.client.call(ApiRequest::post(format!("{path}/move"), &body)).await?;
+    let message = format!("{} moved to pool \"{}\"", NOUN.display_name(&args.name), args.pool);
+    task::wait_and_report(session, response, &args.wait, &message, Some(path)).await
+}

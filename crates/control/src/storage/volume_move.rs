@@ -1,0 +1,206 @@
+//! Starts, cancels and ends the move of a volume to another pool. The volume's node does the work;
+//! [`novacron_model::storage::volume_move`] shows the steps.
+
+mod admit;
+
+use novacron_model::storage::volume_move::{MOVED, MOVING, MoveRequest, MoveState, VolumeMove};
+use novacron_model::task::{Action, Outcome, TaskState};
+use novacron_model::{Error, Level, Name, Node, Object, Result, Task, Time, Vm, Volume, key};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+
+use crate::admission::{
+    Admitted, ProjectRef, Request, project_row, require_unchanged_record, rewrite,
+};
+use crate::compute::migration::MIGRATION;
+use crate::events::{self, CONTROL, EventDraft};
+use crate::index::{self, Row, row};
+use crate::storage::storage_placement::{self, LOCATION};
+use crate::storage::volume::ATTACHMENT;
+use crate::storage::{unused_volume, volume_copy};
+use crate::{reference, task};
+
+/// Checks that a volume can be moved now; the error is the reason why not.
+pub fn check(state: &Snapshot, volume: &Object<Volume>, wanted: &MoveRequest) -> Result<()> {
+    admit::resolve(state, volume, wanted).map(drop)
+}
+
+/// Starts a move. `request` is in the volume's project.
+pub fn start(
+    request: &mut Request<'_>,
+    volume: &Object<Volume>,
+    wanted: &MoveRequest,
+) -> Result<Admitted> {
+    let (state, project) = (request.state, request.project_ref()?);
+    let planned = admit::resolve(state, volume, wanted)?;
+    let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+    let mut txn = Txn::new();
+    reference::pool(state, &mut txn, &wanted.pool, "pool")?;
+    volume_copy::require_no_copies(state, &mut txn, volume)?;
+    for section in [MOVING, ATTACHMENT, LOCATION, "restoring"] {
+        require_unchanged_record(&mut txn, state, &key::section(&volume_key, section));
+    }
+    // Rewriting both objects invalidates concurrent requests that saw no move.
+    rewrite(&mut txn, state, Some(project.uid), volume, volume, None)?;
+    if let Some(vm) = volume_copy::attached_vm(state, &project, volume)? {
+        rewrite(&mut txn, state, Some(project.uid), &vm, &vm, None)?;
+        let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
+        require_unchanged_record(&mut txn, state, &key::section(&vm_key, MIGRATION));
+        let (name, value) = row(index::VM, &vm.meta.uid);
+        if state.indexed(&name, &value, "").is_empty() {
+            txn.preconditions.push(Precondition::NoIndex(name, value));
+        }
+    }
+    txn = txn.delete(key::section(&volume_key, unused_volume::UNUSED));
+    let task = task::begin(request, &mut txn, Action::Move, volume, 0)?;
+    let moving = VolumeMove { task, ..planned };
+    object::put_section(&mut txn, state, &volume_key, MOVING, &moving, rows(&moving, &moving.to))?;
+    Ok(Admitted::task(txn, task))
+}
+
+/// Protects the pool that the spec does not name from deletion, and wakes the planner when the node
+/// is removed.
+fn rows(moving: &VolumeMove, other_pool: &Name) -> Vec<Row> {
+    let node = key::object::<Node>(None, moving.node.as_str());
+    vec![row(index::POOL, other_pool), row(index::WAITS_ON, &node)]
+}
+
+/// Rejects a volume that is being moved.
+pub(crate) fn check_not_moving(volume: &Object<Volume>) -> Result<()> {
+    let Some(VolumeMove { to, task, .. }) = &volume.status.moving else { return Ok(()) };
+    Err(Error::conflict(format!("volume \"{}\" is moving to pool \"{to}\"", volume.name()))
+        .hint(format!("wait for the move to finish, or run `novacron task cancel {task}`")))
+}
+
+/// Applies [`check_not_moving`] to all disks of a VM.
+pub(crate) fn check_no_disk_moving(
+    state: &Snapshot,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+) -> Result<()> {
+    for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+        let volume = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
+        volume.as_ref().map_or(Ok(()), check_not_moving)?;
+    }
+    Ok(())
+}
+
+/// Whether this task's move has not ended yet.
+pub(crate) fn is_running(
+    state: &Snapshot,
+    project: &ProjectRef,
+    task: &Object<Task>,
+) -> Result<bool> {
+    let volume = object::get::<Volume>(state, Some(project.uid), &task.spec.target.name)?;
+    let moving = volume.and_then(|volume| volume.status.moving);
+    Ok(moving.is_some_and(|moving| moving.task == task.meta.uid))
+}
+
+/// Asks the node to abort a move that has not passed its commit point.
+pub(crate) fn cancel(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    volume: Option<Object<Volume>>,
+) -> Result<()> {
+    let Some(volume) = volume else { return Ok(()) };
+    if volume.move_state() == Some(MoveState::Copied) {
+        let message = format!("volume \"{}\" has been copied already", volume.name());
+        return Err(Error::conflict(message).hint("move it back when the task has ended"));
+    }
+    let volume_key = key::object::<Volume>(Some(request.project_ref()?.uid), volume.name());
+    let Some(moving) = volume.status.moving else { return Ok(()) };
+    for section in [MOVING, MOVED] {
+        require_unchanged_record(txn, request.state, &key::section(&volume_key, section));
+    }
+    let moving = VolumeMove { cancelled: true, ..moving };
+    object::put_section(txn, request.state, &volume_key, MOVING, &moving, rows(&moving, &moving.to))
+}
+
+/// The next step of a move; `None` while its node works on it.
+pub(crate) fn plan(
+    state: &Snapshot,
+    volume_key: &str,
+    volume: &Object<Volume>,
+    moving: &VolumeMove,
+    now: Time,
+) -> Result<Option<Txn>> {
+    let project = ProjectRef::of(state, volume)?;
+    let node = volume.status.location.as_ref().map_or(&moving.node, |location| &location.node);
+    let is_removed = state.get(&key::object::<Node>(None, node.as_str())).is_none();
+    let is_cleaned = volume.status.moved.as_ref().is_some_and(|report| report.cleaned);
+    let mut txn = if volume.move_state() == Some(MoveState::Copied) && volume.spec.pool != moving.to
+    {
+        switch_pool(state, &project, volume, moving, now)?
+    } else if is_cleaned || is_removed {
+        end_move(state, &project, volume, moving, now)?
+    } else {
+        return Ok(None);
+    };
+    for section in [MOVING, MOVED] {
+        require_unchanged_record(&mut txn, state, &key::section(volume_key, section));
+    }
+    // A full store must not keep a guest from starting.
+    txn.frees = true;
+    Ok(Some(txn))
+}
+
+/// Makes the spec describe the target.
+fn switch_pool(
+    state: &Snapshot,
+    project: &ProjectRef,
+    volume: &Object<Volume>,
+    moving: &VolumeMove,
+    now: Time,
+) -> Result<Txn> {
+    let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+    let mut moved = volume.clone();
+    (moved.spec.pool, moved.spec.format) = (moving.to.clone(), moving.to_format);
+    let mut index = vec![project_row(project), row(index::POOL, &moving.to)];
+    if moving.backed {
+        let old = state.get(&volume_key).map(|record| record.index.to_vec()).unwrap_or_default();
+        index.extend(old.into_iter().filter(|(name, _)| name == index::IMAGE));
+    } else {
+        (moved.spec.image, moved.spec.image_disk) = (None, None);
+    }
+    let mut txn = Txn::new();
+    rewrite(&mut txn, state, Some(project.uid), volume, &moved, Some(index))?;
+    object::put_section(&mut txn, state, &volume_key, MOVING, moving, rows(moving, &moving.from))?;
+    if storage_placement::shared(state, &moving.to)?.is_none() {
+        // The source may be shared, and may have followed its VM to another node.
+        storage_placement::relocate(&mut txn, state, &volume_key, &moving.node)?;
+    }
+    let (name, VolumeMove { from, to, .. }) = (volume.name(), moving);
+    let text = format!("volume \"{name}\" moved from pool \"{from}\" to pool \"{to}\"");
+    let (level, kind, object) = (Level::Info, "volume.moved", Some(volume.reference()));
+    events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
+    Ok(txn)
+}
+
+/// Removes the move's sections and records its outcome in its task.
+fn end_move(
+    state: &Snapshot,
+    project: &ProjectRef,
+    volume: &Object<Volume>,
+    moving: &VolumeMove,
+    now: Time,
+) -> Result<Txn> {
+    let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+    let mut txn = Txn::new()
+        .delete(key::section(&volume_key, MOVING))
+        .delete(key::section(&volume_key, MOVED));
+    let (result, error) = if volume.spec.pool == moving.to {
+        (TaskState::Succeeded, None)
+    } else if moving.cancelled {
+        (TaskState::Cancelled, None)
+    } else {
+        let reported = volume.status.moved.as_ref().and_then(|report| report.error.clone());
+        let removed = || Error::unavailable(format!("node \"{}\" was removed", moving.node));
+        (TaskState::Failed, Some(reported.unwrap_or_else(removed)))
+    };
+    let task_key = key::object::<Task>(Some(project.uid), &moving.task.to_string());
+    let open = object::by_key::<Task>(state, &task_key)?.filter(|it| it.status.outcome.is_none());
+    if let Some(open) = open {
+        let outcome = Outcome { state: result, finished: now, error };
+        txn.merge(task::end(state, project, &task_key, &open, &outcome)?);
+    }
+    Ok(txn)
+}

@@ -1,0 +1,203 @@
+//! Decides whether a volume can move to a pool, and what the move has to copy.
+
+use novacron_model::compute::vm::Ha;
+use novacron_model::storage::pool::PoolKind;
+use novacron_model::storage::snapshot::SnapshotState;
+use novacron_model::storage::volume::{DiskFormat, VolumeState};
+use novacron_model::storage::volume_move::{MoveRequest, VolumeMove};
+use novacron_model::{Bytes, Code, Error, Image, Name, Object, Pool, Result, Snapshot, Vm, Volume};
+use novacron_store::version::POOL_BACKENDS;
+use novacron_store::{Snapshot as StateSnapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::admission::{ProjectRef, check_not_deleting};
+use crate::cluster::member::version;
+use crate::compute::vm;
+use crate::index;
+use crate::storage::volume_copy;
+
+const BANDWIDTH_MIN: Bytes = Bytes::mib(1);
+const BANDWIDTH_MAX: Bytes = Bytes::gib(1 << 10);
+
+/// The move that a request results in, without its task.
+pub(super) fn resolve(
+    state: &StateSnapshot,
+    volume: &Object<Volume>,
+    wanted: &MoveRequest,
+) -> Result<VolumeMove> {
+    version::require(state, POOL_BACKENDS, "moving a volume")?;
+    if wanted.bandwidth.is_some_and(|limit| !(BANDWIDTH_MIN..=BANDWIDTH_MAX).contains(&limit)) {
+        let message = format!("the limit must be {BANDWIDTH_MIN} to {BANDWIDTH_MAX} per second");
+        return Err(Error::invalid("bandwidth", message));
+    }
+    let to = object::get::<Pool>(state, None, wanted.pool.as_str())?.ok_or_else(|| {
+        Error::invalid("pool", format!("pool \"{}\" does not exist", wanted.pool))
+            .hint("see `novacron pool list`")
+    })?;
+    let node = check_volume(state, volume, wanted)?;
+    let project = ProjectRef::of(state, volume)?;
+    let from = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
+    let owner = volume_copy::attached_vm(state, &project, volume)?;
+    let snapshot = match &owner {
+        Some(owner) => {
+            check_vm(owner, volume, &to)?;
+            first_snapshot(state, owner, volume)?
+        }
+        None => None,
+    };
+    let image_pool = match &volume.spec.image {
+        Some(name) => object::get::<Image>(state, Some(project.uid), name.as_str())?,
+        None => None,
+    };
+    let image_pool = image_pool.map(|image| image.spec.pool);
+    let is_backed = |pool: &Object<Pool>, format: DiskFormat| {
+        let is_reachable = |it: &Name| !pool.spec.shared || it.as_str() == pool.name();
+        format == DiskFormat::Qcow2 && image_pool.as_ref().is_some_and(is_reachable)
+    };
+    let (from_format, to_format) = (volume.spec.format, target_format(&from, &to, volume, wanted)?);
+    let backed = is_backed(&from, from_format) && is_backed(&to, to_format);
+    let is_flattened = is_backed(&from, from_format) && !backed;
+    if let Some(snapshot) = &snapshot {
+        let is_file_copied = from_format == DiskFormat::Qcow2 && to_format == DiskFormat::Qcow2;
+        check_snapshots_move(volume, snapshot, is_file_copied, is_flattened)?;
+    }
+    // A mirror writes the holes of such a source as zeros, which a thin pool stores.
+    let is_thick = to.spec.kind == PoolKind::Lvm
+        && owner.is_some_and(|owner| !vm::is_stopped(&owner))
+        && (is_flattened || from_format == DiskFormat::Raw);
+    let used = volume.status.data.as_ref().map(|data| data.used).unwrap_or_default();
+    check_space(&to, node, if is_thick { volume.spec.size } else { used })?;
+    Ok(VolumeMove {
+        task: Uuid::nil(),
+        node: node.clone(),
+        from: volume.spec.pool.clone(),
+        to: wanted.pool.clone(),
+        from_format,
+        to_format,
+        backed,
+        snapshots: snapshot.is_some(),
+        bandwidth: wanted.bandwidth,
+        reset_change_tracking: wanted.reset_change_tracking,
+        cancelled: false,
+    })
+}
+
+/// Checks that the volume is ready and otherwise idle, and returns its node.
+fn check_volume<'a>(
+    state: &StateSnapshot,
+    volume: &'a Object<Volume>,
+    wanted: &MoveRequest,
+) -> Result<&'a Name> {
+    let (name, status) = (volume.name(), &volume.status);
+    check_not_deleting(volume)?;
+    crate::backup::restore::check_complete(volume)?;
+    if volume.spec.pool == wanted.pool {
+        let message = format!("volume \"{name}\" is in pool \"{}\" already", wanted.pool);
+        return Err(Error::conflict(message).at("pool"));
+    }
+    volume_copy::require_no_copies(state, &mut Txn::new(), volume)?;
+    let is_ready = status.state == VolumeState::Ready
+        && status.restoring.is_none()
+        && status.attachment.as_ref().is_none_or(|attachment| !attachment.leaving);
+    let location = status.location.as_ref().filter(|_| is_ready);
+    location.map(|location| &location.node).ok_or_else(|| {
+        Error::conflict(format!("volume \"{name}\" is not ready"))
+            .hint(format!("see `novacron volume show {name}`"))
+    })
+}
+
+fn check_vm(owner: &Object<Vm>, volume: &Object<Volume>, to: &Object<Pool>) -> Result<()> {
+    vm::check_not_deleting_or_migrating(owner)?;
+    if !owner.spec.driver.is_qemu() {
+        let message = format!("driver {} does not support volume moves", owner.spec.driver);
+        return Err(Error::unsupported(message));
+    }
+    let (name, pool, status) = (owner.name(), to.name(), &owner.status);
+    let restored = status.runtime.as_ref().map_or(0, |runtime| runtime.done.restore);
+    if restored < status.orders.restore {
+        let message = format!("VM \"{name}\" is being restored from a snapshot");
+        return Err(Error::conflict(message).hint("try again in a moment"));
+    }
+    if owner.spec.ha == Ha::None {
+        return Ok(());
+    }
+    let local = (!to.spec.shared).then(|| "it is local to each node".to_owned());
+    let Some(problem) = local.or_else(|| to.status.ha_problem()) else { return Ok(()) };
+    let message = format!(
+        "volume \"{}\" belongs to VM \"{name}\", which could not fail over from pool \"{pool}\": \
+         {problem}",
+        volume.name()
+    );
+    Err(Error::conflict(message).at("pool").hint("choose a shared pool, or set `ha: none`"))
+}
+
+/// The name of a snapshot that covers the volume.
+fn first_snapshot(
+    state: &StateSnapshot,
+    owner: &Object<Vm>,
+    volume: &Object<Volume>,
+) -> Result<Option<String>> {
+    let all = object::indexed::<Snapshot>(state, index::VM, &owner.meta.uid.to_string());
+    let is_changing = |snapshot: &&Object<Snapshot>| {
+        matches!(snapshot.status.state, SnapshotState::Creating | SnapshotState::Deleting)
+    };
+    if let Some(snapshot) = all.iter().find(is_changing) {
+        let message = format!("snapshot \"{}\" is being taken or deleted", snapshot.name());
+        return Err(Error::conflict(message).hint("try again in a moment"));
+    }
+    let covers = |snapshot: &&Object<Snapshot>| {
+        let data = snapshot.status.data.as_ref().filter(|data| data.error.is_none());
+        data.is_some_and(|data| data.volumes.iter().any(|name| name.as_str() == volume.name()))
+    };
+    Ok(all.iter().find(covers).map(|snapshot| snapshot.meta.name.clone()))
+}
+
+fn check_snapshots_move(
+    volume: &Object<Volume>,
+    snapshot: &str,
+    is_file_copied: bool,
+    is_flattened: bool,
+) -> Result<()> {
+    let reason = if !is_file_copied {
+        "snapshots move only between qcow2 files in directory pools"
+    } else if is_flattened {
+        "it is backed by an image that other nodes of the shared pool cannot reach"
+    } else {
+        return Ok(());
+    };
+    let message =
+        format!("volume \"{}\" would lose snapshot \"{snapshot}\": {reason}", volume.name());
+    Err(Error::conflict(message).at("pool").hint("delete the VM's snapshots first"))
+}
+
+fn target_format(
+    from: &Object<Pool>,
+    to: &Object<Pool>,
+    volume: &Object<Volume>,
+    wanted: &MoveRequest,
+) -> Result<DiskFormat> {
+    match wanted.format {
+        Some(DiskFormat::Qcow2) if to.spec.kind.is_block() => {
+            Err(Error::invalid("format", format!("volumes in pool \"{}\" are raw", to.name())))
+        }
+        Some(format) => Ok(format),
+        None if to.spec.kind.is_block() => Ok(DiskFormat::Raw),
+        None if from.spec.kind.is_block() => Ok(DiskFormat::Qcow2),
+        None => Ok(volume.spec.format),
+    }
+}
+
+fn check_space(pool: &Object<Pool>, node: &Name, needed: Bytes) -> Result<()> {
+    let name = pool.name();
+    let Some(usage) = pool.status.on(node.as_str()).filter(|usage| usage.error.is_none()) else {
+        let message = format!("pool \"{name}\" is not ready on the volume's node \"{node}\"");
+        return Err(Error::conflict(message)
+            .at("pool")
+            .hint(format!("see `novacron pool show {name}`")));
+    };
+    if usage.free < needed {
+        let message = format!("pool \"{name}\" has less than the {needed} that the volume needs");
+        return Err(Error::new(Code::StorageFull, message).at("pool").hint("free space in it"));
+    }
+    Ok(())
+}

@@ -1,0 +1,246 @@
+//! The `disk_moves` capability: a mirror job to a second block node, which then replaces the first.
+//!
+//! The job is not finalized automatically. Between `job-complete` and `job-finalize`, QEMU has
+//! flushed the target and queues the disk's requests; the caller commits the move in that time.
+//!
+//! A node cannot be renamed, so a disk's node alternates between `NAME` and `NAME_`. Migration uses
+//! [`initial_name`], which is the name in a new process.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_driver::disk_move::{DiskMove, DiskMoves, MirrorStatus};
+use novacron_driver::{Drive, Handle};
+use novacron_model::compute::vm::DiskBus;
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::volume::{DiskFormat, IoLimits};
+use novacron_model::{Bytes, Code, Error, Result};
+use novacron_storage::io_error;
+use novacron_storage::qemu_img::DiskCopy;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use crate::disk_io::DiskIo;
+use crate::guest::Guest;
+use crate::{QemuHypervisor, command};
+
+/// No name of a disk ends like this: serial numbers have no underscore.
+const MOVED: &str = "_";
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How long a job may take to write its last data, or to end.
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The name that a disk's node had before any move.
+pub(crate) fn initial_name(node: &str) -> &str {
+    node.strip_suffix(MOVED).unwrap_or(node)
+}
+
+fn next_name(node: &str) -> String {
+    node.strip_suffix(MOVED).map_or_else(|| format!("{node}{MOVED}"), str::to_owned)
+}
+
+fn job_id(id: Uuid) -> String {
+    format!("move-{}", id.simple())
+}
+
+fn job_error(job: &Value) -> Option<Error> {
+    let reason = job["error"].as_str()?;
+    Some(if io_error::is_no_space(reason) {
+        Error::new(Code::StorageFull, "the target pool is full").hint("free space in it")
+    } else {
+        Error::unavailable(format!("the disk could not be copied: {reason}"))
+    })
+}
+
+#[async_trait]
+impl DiskMoves for QemuHypervisor {
+    async fn has_disk(&self, handle: &Handle, disk: &DiskSource) -> Result<bool> {
+        Ok(self.guest(handle)?.node_at(disk).await?.is_some())
+    }
+
+    async fn start_mirror(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
+        self.guest(handle)?.start_move(plan).await
+    }
+
+    async fn mirror_status(&self, handle: &Handle, id: Uuid) -> Result<Option<MirrorStatus>> {
+        let Some(job) = self.guest(handle)?.move_job(id).await? else { return Ok(None) };
+        let bytes = |name: &str| Bytes(job[name].as_u64().unwrap_or(0));
+        Ok(Some(match (job_error(&job), job["status"].as_str()) {
+            (Some(error), _) => MirrorStatus::Failed(error),
+            (_, Some("ready" | "waiting" | "pending")) => MirrorStatus::Ready,
+            (_, Some("concluded")) => MirrorStatus::Failed(ended()),
+            _ => MirrorStatus::Copying {
+                done: bytes("current-progress"),
+                total: bytes("total-progress"),
+            },
+        }))
+    }
+
+    async fn synchronize_writes(&self, handle: &Handle, id: Uuid) -> Result<()> {
+        let change = json!({"id": job_id(id), "type": "mirror", "copy-mode": "write-blocking"});
+        // QEMU before 8.2 cannot do this, and the job may have ended.
+        if let Err(error) = self.guest(handle)?.call("block-job-change", change).await {
+            tracing::debug!(uid = %handle.uid, %error, "the mirror stays asynchronous");
+        }
+        Ok(())
+    }
+
+    async fn hold(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
+        let guest = self.guest(handle)?;
+        let (deadline, mut is_requested) = (Instant::now() + STEP_TIMEOUT, false);
+        loop {
+            let job = guest.move_job(plan.id).await?.ok_or_else(ended)?;
+            match job["status"].as_str() {
+                Some("pending") => return guest.copy_bitmaps(plan).await,
+                Some("concluded") => return Err(job_error(&job).unwrap_or_else(ended)),
+                Some("ready") if !is_requested => {
+                    guest.call("job-complete", json!({"id": job_id(plan.id)})).await?;
+                    is_requested = true;
+                }
+                _ => pause_until(deadline, "write the last changes to the target").await?,
+            }
+        }
+    }
+
+    async fn switch(&self, handle: &Handle, id: Uuid) -> Result<()> {
+        self.guest(handle)?.end_move(id, "job-finalize").await
+    }
+
+    async fn abandon(&self, handle: &Handle, id: Uuid) -> Result<()> {
+        self.guest(handle)?.end_move(id, "job-cancel").await
+    }
+
+    async fn close_unused(&self, handle: &Handle, disk: &DiskSource) -> Result<bool> {
+        let guest = self.guest(handle)?;
+        let Some(node) = guest.node_at(disk).await? else { return Ok(true) };
+        let devices = guest.call("query-block", Value::Null).await?;
+        if devices.as_array().into_iter().flatten().any(|it| it["inserted"]["node-name"] == node) {
+            return Ok(false);
+        }
+        guest.call("blockdev-del", json!({"node-name": node})).await.map(|_| true)
+    }
+
+    async fn copy_stopped(
+        &self,
+        plan: &DiskMove,
+        progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<()> {
+        let (DiskMove { from, to, size, bandwidth, .. }, tool) = (plan, self.image_tool());
+        let bitmaps = from.format == DiskFormat::Qcow2
+            && to.format == DiskFormat::Qcow2
+            && !tool.bitmaps(from.source.file()?).await?.is_empty();
+        let copy = DiskCopy { from, to, size: *size, bandwidth: *bandwidth, bitmaps };
+        tool.write_disk(copy, progress).await
+    }
+}
+
+fn ended() -> Error {
+    Error::unavailable("the copy of the disk ended unexpectedly")
+}
+
+async fn pause_until(deadline: Instant, action: &str) -> Result<()> {
+    if Instant::now() > deadline {
+        return Err(Error::new(Code::Timeout, format!("QEMU did not {action} in time")));
+    }
+    sleep(POLL_INTERVAL).await;
+    Ok(())
+}
+
+impl Guest {
+    async fn move_job(&self, id: Uuid) -> Result<Option<Value>> {
+        let (jobs, id) = (self.call("query-jobs", Value::Null).await?, job_id(id));
+        Ok(jobs.as_array().into_iter().flatten().find(|job| job["id"] == id).cloned())
+    }
+
+    async fn start_move(&self, plan: &DiskMove) -> Result<()> {
+        let missing = || Error::conflict(format!("the guest has no disk {}", plan.from.source));
+        let node = self.node_at(&plan.from.source).await?.ok_or_else(missing)?;
+        let nodes = self.block_nodes().await?;
+        let is_direct = |it: &Value| it["node-name"] == node && it["cache"]["direct"] == true;
+        let target = Drive {
+            serial: node.clone(),
+            bus: DiskBus::Virtio,
+            boot_index: 0,
+            source: plan.to.source.clone(),
+            format: plan.to.format,
+            backing: plan.to.backing.clone(),
+            read_only: false,
+            limits: IoLimits::default(),
+            // A file keeps the direct I/O that its profile gave it.
+            shared: plan.shared
+                || (matches!(plan.from.source, DiskSource::File(_)) && nodes.iter().any(is_direct)),
+        };
+        let name = next_name(&node);
+        self.add_block(
+            DiskIo::for_drive(&target, None).apply(command::disk_block(&name, &target)?),
+        )
+        .await?;
+        // With `full`, QEMU first zeroes the whole target, which fills a thin volume.
+        let is_flattened = plan.from.backing.is_some() && plan.to.backing.is_none();
+        let job = json!({
+            "job-id": job_id(plan.id), "device": node, "target": name,
+            "sync": if is_flattened { "full" } else { "top" },
+            "speed": plan.bandwidth.map_or(0, |limit| limit.0),
+            "auto-finalize": false, "auto-dismiss": false,
+        });
+        self.call("blockdev-mirror", job).await.map(drop)
+    }
+
+    /// Gives the target the consistent dirty bitmaps of the source. The disk's I/O is held.
+    async fn copy_bitmaps(&self, plan: &DiskMove) -> Result<()> {
+        let from = self.node_at(&plan.from.source).await?.ok_or_else(ended)?;
+        let (to, all) = (next_name(&from), self.dirty_bitmaps().await?);
+        for (_, bitmap) in all.iter().filter(|(node, bitmap)| *node == from && bitmap.consistent) {
+            let name = &bitmap.name;
+            if !all.iter().any(|(node, other)| *node == to && other.name == *name) {
+                let persistent = plan.to.format == DiskFormat::Qcow2;
+                let add = json!({"node": to, "name": name, "persistent": persistent});
+                self.call("block-dirty-bitmap-add", add).await?;
+            }
+            let merge =
+                json!({"node": to, "target": name, "bitmaps": [{"node": from, "name": name}]});
+            self.call("block-dirty-bitmap-merge", merge).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the job with `verb`, and removes it.
+    async fn end_move(&self, id: Uuid, verb: &str) -> Result<()> {
+        let (deadline, arguments) = (Instant::now() + STEP_TIMEOUT, json!({"id": job_id(id)}));
+        while let Some(job) = self.move_job(id).await? {
+            if job["status"] == "concluded" {
+                return self.call("job-dismiss", arguments).await.map(drop);
+            }
+            if self.call(verb, arguments.clone()).await.is_err() || job["status"] != "pending" {
+                // The job has changed its state meanwhile, or ends asynchronously.
+                pause_until(deadline, "end the copy of the disk").await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The parameter that sends each dirty bitmap to the node of its disk in a migration's target.
+    pub(crate) async fn bitmap_mapping(&self) -> Result<Value> {
+        let all = self.dirty_bitmaps().await?;
+        let nodes = all.chunk_by(|(one, _), (other, _)| one == other).map(|bitmaps| {
+            let node = &bitmaps[0].0;
+            let aliases = bitmaps.iter().map(|(_, it)| json!({"name": it.name, "alias": it.name}));
+            let aliases: Vec<Value> = aliases.collect();
+            json!({"node-name": node, "alias": initial_name(node), "bitmaps": aliases})
+        });
+        Ok(nodes.collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_has_its_initial_name_after_two_moves() {
+        let moved = next_name("disk0");
+        assert_ne!(moved, "disk0");
+        assert_eq!((initial_name(&moved), next_name(&moved).as_str()), ("disk0", "disk0"));
+    }
+}

@@ -1,0 +1,291 @@
+//! Pools of raw block volumes with native snapshots and clones: [`LvmThin`] and [`Rbd`].
+//!
+//! A [`Backend`] wraps the storage system's commands. [`BlockPool`] builds crash-safe operations
+//! from them: a volume is filled under a temporary name and then renamed, so every volume with its
+//! final name is complete. Names contain the pool's uid, because two pools may share a volume group
+//! or a Ceph pool.
+
+mod files;
+mod lvm;
+mod rbd;
+mod tool;
+
+use std::path::PathBuf;
+
+use async_trait::async_trait;
+use novacron_driver::backup::DiskLayers;
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::units::Bytes;
+use novacron_model::{Error, Result};
+use uuid::Uuid;
+
+pub use self::lvm::LvmThin;
+pub use self::rbd::Rbd;
+use crate::dir::{migration_owner, volume_size};
+use crate::qemu_img::DiskCopy;
+use crate::{BackingImage, Claim, CopySource, QemuImg, Usage, VolumeRequest};
+
+/// The commands of a storage system, on volumes with plain names.
+#[async_trait]
+pub trait Backend: Send + Sync + 'static {
+    /// The storage system's name for the pool, for display.
+    fn location(&self) -> String;
+
+    async fn usage(&self) -> Result<Usage>;
+
+    /// The volume's size; `None` if it does not exist.
+    async fn size(&self, name: &str) -> Result<Option<Bytes>>;
+
+    /// Makes the volume accessible on this host; `None` if it does not exist.
+    async fn activate(&self, name: &str) -> Result<Option<DiskSource>>;
+
+    /// The bytes that the volume has allocated.
+    async fn used(&self, name: &str) -> Result<Bytes>;
+
+    /// Creates a volume that reads as zeros. The size may be rounded up, here and in `grow`.
+    async fn create(&self, name: &str, size: Bytes) -> Result<()>;
+
+    /// Creates `to` as a copy-on-write clone, which outlives its original.
+    async fn create_clone(&self, from: &str, snapshot: Option<Uuid>, to: &str) -> Result<()>;
+
+    async fn rename(&self, from: &str, to: &str) -> Result<()>;
+
+    /// `size` is larger than the current size.
+    async fn grow(&self, name: &str, size: Bytes) -> Result<()>;
+
+    /// Removes a volume with its snapshots; succeeds if it does not exist.
+    async fn remove(&self, name: &str) -> Result<()>;
+
+    async fn snapshots(&self, name: &str) -> Result<Vec<Uuid>>;
+
+    async fn take_snapshot(&self, name: &str, tag: Uuid) -> Result<()>;
+
+    async fn delete_snapshot(&self, name: &str, tag: Uuid) -> Result<()>;
+
+    /// Gives a volume that is not in use the content and size of its snapshot.
+    async fn roll_back(&self, name: &str, tag: Uuid) -> Result<()>;
+
+    /// Present if other hosts can open the volumes too.
+    fn sharing(&self) -> Option<&dyn Sharing> {
+        None
+    }
+}
+
+/// Keeps two hosts from writing to one volume.
+#[async_trait]
+pub trait Sharing: Send + Sync {
+    async fn read_claim(&self, name: &str) -> Result<Option<Claim>>;
+
+    async fn write_claim(&self, name: &str, claim: &Claim) -> Result<()>;
+
+    /// Makes the storage system reject all further I/O of the clients that have the volume open.
+    async fn evict_clients(&self, name: &str) -> Result<()>;
+}
+
+/// The volumes of one LVM or RBD pool. Every `ensure` and `delete` is idempotent.
+pub struct BlockPool {
+    backend: Box<dyn Backend>,
+    prefix: String,
+    /// A local directory for staged files and for the records of incoming volumes.
+    state_dir: PathBuf,
+    qemu_img: QemuImg,
+}
+
+impl BlockPool {
+    /// Opens the pool with this uid, and removes the files that a crash left in `state_dir`.
+    pub async fn open(
+        backend: Box<dyn Backend>,
+        uid: Uuid,
+        state_dir: PathBuf,
+        qemu_img: QemuImg,
+    ) -> Result<Self> {
+        // The last digits of a uid are random.
+        let prefix = format!("nc_{:012x}", uid.as_u128() & 0xffff_ffff_ffff);
+        let pool = Self { backend, prefix, state_dir, qemu_img };
+        pool.clear_staging().await?;
+        Ok(pool)
+    }
+
+    pub fn location(&self) -> String {
+        self.backend.location()
+    }
+
+    pub async fn usage(&self) -> Result<Usage> {
+        self.backend.usage().await
+    }
+
+    fn name(&self, uid: Uuid) -> String {
+        format!("{}_{}", self.prefix, uid.simple())
+    }
+
+    /// The name of a volume while it is being filled.
+    fn partial_name(&self, uid: Uuid) -> String {
+        format!("{}_new", self.name(uid))
+    }
+
+    fn missing(&self, name: &str) -> Error {
+        Error::unavailable(format!("the volume {}/{name} is missing", self.location()))
+            .hint("check that it was not removed or renamed")
+    }
+
+    async fn activate(&self, name: &str) -> Result<DiskSource> {
+        self.backend.activate(name).await?.ok_or_else(|| self.missing(name))
+    }
+
+    pub async fn source(&self, uid: Uuid) -> Result<DiskSource> {
+        self.activate(&self.name(uid)).await
+    }
+
+    /// Creates the volume with the content of its base, if it has one.
+    pub async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<()> {
+        if wanted.format != DiskFormat::Raw {
+            return Err(Error::unsupported(format!("volumes in {} are raw", self.location())));
+        }
+        if self.backend.size(&self.name(wanted.uid)).await?.is_some() {
+            return Ok(());
+        }
+        let (size, partial) = (volume_size(wanted)?, self.partial_name(wanted.uid));
+        let Some(base) = &wanted.base else {
+            return self.backend.create(&self.name(wanted.uid), size).await;
+        };
+        self.backend.remove(&partial).await?;
+        self.backend.create(&partial, size).await?;
+        if let Err(error) = self.fill(&partial, base, size).await {
+            // Report the first error. The next attempt or the deletion removes it otherwise.
+            let _ = self.backend.remove(&partial).await;
+            return Err(error);
+        }
+        self.backend.rename(&partial, &self.name(wanted.uid)).await
+    }
+
+    async fn fill(&self, name: &str, base: &BackingImage, size: Bytes) -> Result<()> {
+        let source = DiskSource::File(base.path.clone());
+        let from = DiskLayers { source, format: base.format, backing: None };
+        let to = raw(self.activate(name).await?);
+        let copy = DiskCopy { from: &from, to: &to, size, bandwidth: None, bitmaps: false };
+        self.qemu_img.write_disk(copy, &mut |_| ()).await
+    }
+
+    /// Creates the volume as a clone of at least `size`, without copying data.
+    pub async fn ensure_clone(&self, uid: Uuid, size: Bytes, original: &CopySource) -> Result<()> {
+        if self.backend.size(&self.name(uid)).await?.is_some() {
+            return Ok(());
+        }
+        let partial = self.partial_name(uid);
+        self.backend.remove(&partial).await?;
+        self.backend.create_clone(&self.name(original.uid), original.snapshot, &partial).await?;
+        self.grow_named(&partial, size).await?;
+        self.backend.rename(&partial, &self.name(uid)).await
+    }
+
+    /// Grows a volume to at least `size`, and returns its size.
+    pub async fn grow_volume(&self, uid: Uuid, size: Bytes) -> Result<Bytes> {
+        self.grow_named(&self.name(uid), size).await
+    }
+
+    async fn grow_named(&self, name: &str, size: Bytes) -> Result<Bytes> {
+        let current = self.backend.size(name).await?.ok_or_else(|| self.missing(name))?;
+        if current >= size {
+            return Ok(current);
+        }
+        self.backend.grow(name, size).await?;
+        self.backend.size(name).await?.ok_or_else(|| self.missing(name))
+    }
+
+    pub async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
+        self.backend.used(&self.name(uid)).await
+    }
+
+    pub async fn delete_volume(&self, uid: Uuid) -> Result<()> {
+        self.backend.remove(&self.partial_name(uid)).await?;
+        self.backend.remove(&self.export_name(uid)).await?;
+        self.backend.remove(&self.name(uid)).await?;
+        migration_owner::forget(&self.state_dir, uid)
+    }
+
+    pub async fn has_snapshot(&self, uid: Uuid, tag: Uuid) -> Result<bool> {
+        Ok(self.backend.snapshots(&self.name(uid)).await?.contains(&tag))
+    }
+
+    pub async fn ensure_snapshot(&self, uid: Uuid, tag: Uuid) -> Result<()> {
+        if self.has_snapshot(uid, tag).await? {
+            return Ok(());
+        }
+        self.backend.take_snapshot(&self.name(uid), tag).await
+    }
+
+    pub async fn delete_snapshot(&self, uid: Uuid, tag: Uuid) -> Result<()> {
+        if self.has_snapshot(uid, tag).await? {
+            self.backend.delete_snapshot(&self.name(uid), tag).await?;
+        }
+        Ok(())
+    }
+
+    /// The volume must not be in use. After a crash, it must be restored again.
+    pub async fn restore_snapshot(&self, uid: Uuid, tag: Uuid) -> Result<()> {
+        self.evict_clients(uid).await?;
+        self.backend.roll_back(&self.name(uid), tag).await
+    }
+
+    /// See [`crate::Pool::claim`].
+    pub async fn claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {
+        let Some(sharing) = self.backend.sharing() else { return Ok(()) };
+        let stored = sharing.read_claim(&self.name(uid)).await?;
+        check_epoch(stored, claim)?;
+        if stored == Some(*claim) {
+            return Ok(());
+        }
+        sharing.write_claim(&self.name(uid), claim).await
+    }
+
+    pub async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {
+        let Some(sharing) = self.backend.sharing() else { return Ok(()) };
+        check_epoch(sharing.read_claim(&self.name(uid)).await?, claim)
+    }
+
+    /// See [`Sharing::evict_clients`].
+    pub async fn evict_clients(&self, uid: Uuid) -> Result<()> {
+        let Some(sharing) = self.backend.sharing() else { return Ok(()) };
+        sharing.evict_clients(&self.name(uid)).await
+    }
+
+    /// See [`crate::Pool::prepare_incoming`]. A shared pool receives volumes only from moves, which
+    /// know that the volume is elsewhere, and which another node may have to undo.
+    pub async fn prepare_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
+        if self.is_incoming(uid, task)? {
+            self.delete_volume(uid).await?;
+        } else if self.backend.size(&self.name(uid)).await?.is_some() {
+            let message = format!("{}/{} already exists", self.location(), self.name(uid));
+            return Err(Error::conflict(message)
+                .hint("check which copy belongs to the VM, and remove this one if it does not"));
+        }
+        migration_owner::expect(&self.state_dir, uid, &[], task)
+    }
+
+    /// Removes a volume if this task created it.
+    pub async fn discard_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
+        if self.is_incoming(uid, task)? { self.delete_volume(uid).await } else { Ok(()) }
+    }
+
+    fn is_incoming(&self, uid: Uuid, task: Uuid) -> Result<bool> {
+        let is_shared = self.backend.sharing().is_some();
+        Ok(is_shared || migration_owner::created_by(&self.state_dir, uid, task)?)
+    }
+}
+
+fn raw(source: DiskSource) -> DiskLayers {
+    DiskLayers { source, format: DiskFormat::Raw, backing: None }
+}
+
+fn check_epoch(stored: Option<Claim>, claim: &Claim) -> Result<()> {
+    if stored.is_none_or(|stored| stored.vm != claim.vm || stored.epoch <= claim.epoch) {
+        return Ok(());
+    }
+    let message =
+        "the VM has been started elsewhere since: its disk was opened under a later epoch";
+    Err(Error::conflict(message).hint(
+        "if that was in a discarded cluster state, make sure that no host runs the VM, then \
+         remove the key `novacron.claim` with `rbd image-meta remove`",
+    ))
+}

@@ -1,0 +1,235 @@
+//! Images in a Ceph pool, managed with the `rbd` and `ceph` tools. A snapshot's name is its tag.
+//!
+//! A clone shares its parent's data. It is flattened only when the parent is removed.
+
+mod config;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_model::storage::disk_source::{DiskSource, RbdImage};
+use novacron_model::storage::pool::RbdPool;
+use novacron_model::units::Bytes;
+use novacron_model::{Error, Result};
+use serde_json::Value;
+use tokio::process::Command;
+use uuid::Uuid;
+
+use super::tool::{self, ToolOutput};
+use super::{Backend, Sharing};
+use crate::{Claim, Usage};
+
+/// Longer than the 30 s after which Ceph gives up on a dead client that holds an image's lock.
+const TIMEOUT: Duration = Duration::from_secs(75);
+/// For commands whose time grows with the image. They fail sooner if Ceph stops responding.
+const LONG_TIMEOUT: Duration = Duration::from_hours(24);
+const REQUEST_TIMEOUTS: [&str; 2] = ["--rados-mon-op-timeout=20", "--rados-osd-op-timeout=60"];
+const FEATURES: &str = "layering,exclusive-lock,object-map,fast-diff,deep-flatten";
+const CLAIM: &str = "novacron.claim";
+/// The snapshot from which a volume's current content is cloned.
+const CLONE_SNAPSHOT: &str = "novacron-clone";
+/// How long an evicted client stays blocklisted: 30 days.
+const BLOCKLIST_SECONDS: &str = "2592000";
+/// The exit code of `rbd` for a missing image, `ENOENT`.
+const NOT_FOUND: Option<i32> = Some(2);
+
+/// A pool of a Ceph cluster.
+pub struct Rbd {
+    pool: String,
+    user: String,
+    config: PathBuf,
+}
+
+impl Rbd {
+    /// Writes the monitors and the plain `key` to a private file in `state_dir`.
+    pub async fn open(spec: &RbdPool, key: Option<&str>, state_dir: &Path) -> Result<Self> {
+        let config = config::write(spec, key, state_dir).await?;
+        Ok(Self { pool: spec.pool.clone(), user: spec.user().to_owned(), config })
+    }
+
+    async fn run(&self, program: &str, args: &[&str], limit: Duration) -> Result<ToolOutput> {
+        let mut command = Command::new(program);
+        command.env_remove("CEPH_ARGS").arg("--conf").arg(&self.config).args(["--id", &self.user]);
+        command.args(REQUEST_TIMEOUTS).args(args);
+        let operation = format!("{program} {}", args.first().unwrap_or(&""));
+        tool::run(command, &operation, "ceph-common", limit).await
+    }
+
+    async fn change(&self, args: &[&str], limit: Duration) -> Result<()> {
+        self.run("rbd", args, limit).await?.text().map(drop)
+    }
+
+    /// The JSON output of a command on an image; `None` if the image does not exist.
+    async fn query(&self, command: &[&str], image: &str) -> Result<Option<Value>> {
+        let spec = self.spec(image);
+        let args = [command, &[spec.as_str(), "--format", "json"]].concat();
+        let output = self.run("rbd", &args, TIMEOUT).await?;
+        if output.code == NOT_FOUND && output.stderr.contains("error opening image") {
+            return Ok(None);
+        }
+        output.json().map(Some)
+    }
+
+    fn spec(&self, image: &str) -> String {
+        format!("{}/{image}", self.pool)
+    }
+
+    async fn snapshot_names(&self, name: &str) -> Result<Vec<String>> {
+        let listed = self.query(&["snap", "ls"], name).await?.unwrap_or_default();
+        Ok(strings(&listed, "name").into_iter().map(str::to_owned).collect())
+    }
+
+    async fn blocklist(&self, address: &str) -> Result<()> {
+        let add = ["osd", "blocklist", "add", address, BLOCKLIST_SECONDS];
+        if self.run("ceph", &add, TIMEOUT).await?.code == Some(0) {
+            return Ok(());
+        }
+        // A user's capabilities may allow only the cluster's default duration.
+        self.run("ceph", &add[..4], TIMEOUT).await?.text().map(drop)
+    }
+}
+
+/// One text field of each object in a list.
+fn strings<'a>(list: &'a Value, field: &str) -> Vec<&'a str> {
+    list.as_array().into_iter().flatten().filter_map(|entry| entry[field].as_str()).collect()
+}
+
+#[async_trait]
+impl Backend for Rbd {
+    fn location(&self) -> String {
+        format!("rbd:{}", self.pool)
+    }
+
+    /// The free space allows for replication, as Ceph computes it.
+    async fn usage(&self) -> Result<Usage> {
+        let report: Value = self.run("ceph", &["df", "--format", "json"], TIMEOUT).await?.json()?;
+        let mut pools = report["pools"].as_array().into_iter().flatten();
+        let Some(pool) = pools.find(|pool| pool["name"] == self.pool) else {
+            let message = format!("Ceph reports no pool \"{}\"; see `ceph df`", self.pool);
+            return Err(Error::unavailable(message));
+        };
+        let number = |name: &str| pool["stats"][name].as_u64().unwrap_or(0);
+        // The estimate changes with every write. Rounding avoids a new report each time.
+        let total = number("stored").saturating_add(number("max_avail"));
+        let unit = (total / 256).next_power_of_two();
+        Ok(Usage { total: Bytes(total.div_ceil(unit) * unit), free: Bytes(number("max_avail")) })
+    }
+
+    async fn size(&self, name: &str) -> Result<Option<Bytes>> {
+        let info = self.query(&["info"], name).await?;
+        Ok(info.map(|info| Bytes(info["size"].as_u64().unwrap_or(0))))
+    }
+
+    async fn activate(&self, name: &str) -> Result<Option<DiskSource>> {
+        let (pool, user, config) = (self.pool.clone(), self.user.clone(), self.config.clone());
+        let image = RbdImage { pool, image: name.to_owned(), config, user };
+        Ok(self.size(name).await?.map(|_| DiskSource::Rbd(image)))
+    }
+
+    /// Ceph counts what changed since the previous snapshot, so the rows add up.
+    async fn used(&self, name: &str) -> Result<Bytes> {
+        let report = self.query(&["du"], name).await?.unwrap_or_default();
+        let rows = report["images"].as_array().into_iter().flatten();
+        Ok(Bytes(rows.filter_map(|row| row["used_size"].as_u64()).sum()))
+    }
+
+    async fn create(&self, name: &str, size: Bytes) -> Result<()> {
+        let (spec, size) = (self.spec(name), format!("{}B", size.0));
+        self.change(&["create", &spec, "--size", &size, "--image-feature", FEATURES], TIMEOUT).await
+    }
+
+    async fn create_clone(&self, from: &str, snapshot: Option<Uuid>, to: &str) -> Result<()> {
+        let tag = snapshot.map_or_else(|| CLONE_SNAPSHOT.to_owned(), |tag| tag.to_string());
+        let (parent, child) = (format!("{}@{tag}", self.spec(from)), self.spec(to));
+        if snapshot.is_none() {
+            if self.snapshot_names(from).await?.contains(&tag) {
+                self.change(&["snap", "rm", &parent], TIMEOUT).await?;
+            }
+            self.change(&["snap", "create", &parent], TIMEOUT).await?;
+        }
+        // With format 2, Ceph keeps a deleted snapshot for as long as it has clones.
+        self.change(&["clone", &parent, &child, "--rbd-default-clone-format=2"], TIMEOUT).await?;
+        if snapshot.is_none() {
+            self.change(&["snap", "rm", &parent], TIMEOUT).await?;
+        }
+        Ok(())
+    }
+
+    async fn rename(&self, from: &str, to: &str) -> Result<()> {
+        self.change(&["rename", &self.spec(from), &self.spec(to)], TIMEOUT).await
+    }
+
+    async fn grow(&self, name: &str, size: Bytes) -> Result<()> {
+        self.change(&["resize", &self.spec(name), "--size", &format!("{}B", size.0)], TIMEOUT).await
+    }
+
+    async fn remove(&self, name: &str) -> Result<()> {
+        let spec = self.spec(name);
+        if let Some(children) = self.query(&["children"], name).await? {
+            for child in strings(&children, "image") {
+                self.change(&["flatten", &self.spec(child), "--no-progress"], LONG_TIMEOUT).await?;
+            }
+            // The watch of a killed guest would block the removal for 30 s.
+            self.evict_clients(name).await?;
+            self.change(&["snap", "purge", &spec, "--no-progress"], LONG_TIMEOUT).await?;
+        }
+        // This also finishes an interrupted removal, whose image can no longer be opened.
+        let removed = self.run("rbd", &["rm", &spec, "--no-progress"], LONG_TIMEOUT).await?;
+        if removed.code == NOT_FOUND { Ok(()) } else { removed.text().map(drop) }
+    }
+
+    async fn snapshots(&self, name: &str) -> Result<Vec<Uuid>> {
+        Ok(self.snapshot_names(name).await?.iter().filter_map(|it| it.parse().ok()).collect())
+    }
+
+    async fn take_snapshot(&self, name: &str, tag: Uuid) -> Result<()> {
+        self.change(&["snap", "create", &format!("{}@{tag}", self.spec(name))], TIMEOUT).await
+    }
+
+    async fn delete_snapshot(&self, name: &str, tag: Uuid) -> Result<()> {
+        self.change(&["snap", "rm", &format!("{}@{tag}", self.spec(name))], LONG_TIMEOUT).await
+    }
+
+    async fn roll_back(&self, name: &str, tag: Uuid) -> Result<()> {
+        let snapshot = format!("{}@{tag}", self.spec(name));
+        self.change(&["snap", "rollback", &snapshot, "--no-progress"], LONG_TIMEOUT).await
+    }
+
+    fn sharing(&self) -> Option<&dyn Sharing> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Sharing for Rbd {
+    async fn read_claim(&self, name: &str) -> Result<Option<Claim>> {
+        let args = ["image-meta", "list", &self.spec(name), "--format", "json"];
+        let metadata: BTreeMap<String, String> = self.run("rbd", &args, TIMEOUT).await?.json()?;
+        Ok(metadata.get(CLAIM).and_then(|text| {
+            let (vm, epoch) = text.split_once('.')?;
+            Some(Claim { vm: vm.parse().ok()?, epoch: epoch.parse().ok()? })
+        }))
+    }
+
+    async fn write_claim(&self, name: &str, claim: &Claim) -> Result<()> {
+        let value = format!("{}.{}", claim.vm, claim.epoch);
+        self.change(&["image-meta", "set", &self.spec(name), CLAIM, &value], TIMEOUT).await
+    }
+
+    /// A client that Ceph has not heard from for 30 s is no longer a watcher, but keeps its lock.
+    async fn evict_clients(&self, name: &str) -> Result<()> {
+        let status = self.query(&["status"], name).await?.unwrap_or_default();
+        let locks = self.query(&["lock", "ls"], name).await?.unwrap_or_default();
+        let mut addresses = strings(&status["watchers"], "address");
+        addresses.extend(strings(&locks, "address"));
+        addresses.sort_unstable();
+        addresses.dedup();
+        for address in addresses {
+            self.blocklist(address).await?;
+            tracing::info!(image = name, address, "blocklisted a Ceph client");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,95 @@
+//! Runs the command-line tools of LVM and Ceph, with a time limit.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use novacron_model::{Code, Error, Result};
+use rustix::process::getpid;
+use serde::de::DeserializeOwned;
+use tokio::process::Command;
+
+use crate::io_error;
+use crate::qemu_img::die_with;
+
+/// The result of a tool that has exited.
+pub(super) struct ToolOutput {
+    /// The program and its subcommand.
+    operation: String,
+    pub code: Option<i32>,
+    pub stdout: String,
+    pub stderr: String,
+}
+
+/// Runs a command. It is killed after `limit`, and when its caller or the daemon goes away.
+pub(super) async fn run(
+    mut command: Command,
+    operation: &str,
+    package: &str,
+    limit: Duration,
+) -> Result<ToolOutput> {
+    command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
+    die_with(&mut command, getpid());
+    let Ok(output) = tokio::time::timeout(limit, command.output()).await else {
+        let message = format!("`{operation}` did not finish in {} s", limit.as_secs());
+        return Err(Error::unavailable(message));
+    };
+    let output = output.map_err(|error| {
+        Error::unavailable(format!("`{operation}` cannot be run ({error}); install {package}"))
+    })?;
+    Ok(ToolOutput {
+        operation: operation.to_owned(),
+        code: output.status.code(),
+        stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+    })
+}
+
+impl ToolOutput {
+    /// The standard output of a command that succeeded.
+    pub fn text(self) -> Result<String> {
+        if self.code == Some(0) {
+            return Ok(self.stdout);
+        }
+        let is_full = io_error::is_no_space(&self.stderr) || self.stderr.contains("free space");
+        let code = if is_full { Code::StorageFull } else { Code::Unavailable };
+        Err(Error::new(code, format!("`{}` failed: {}", self.operation, self.reason())))
+    }
+
+    /// The parsed standard output. Ceph prints nothing for some empty lists.
+    pub fn json<T: DeserializeOwned + Default>(self) -> Result<T> {
+        let operation = self.operation.clone();
+        match self.text()?.trim() {
+            "" => Ok(T::default()),
+            text => serde_json::from_str(text).map_err(|error| {
+                Error::internal(format!("the output of `{operation}` is not understood: {error}"))
+            }),
+        }
+    }
+
+    /// The last error lines. Ceph's log lines, which start with the date, may contain a key.
+    fn reason(&self) -> String {
+        let is_message = |line: &&str| {
+            !line.is_empty()
+                && !line.starts_with(|first: char| first.is_ascii_digit())
+                && !line.starts_with("WARNING")
+        };
+        let lines: Vec<&str> = self.stderr.lines().map(str::trim).filter(is_message).collect();
+        match &lines[lines.len().saturating_sub(2)..] {
+            [] => "it gave no reason".to_owned(),
+            last => last.join("; "),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_leave_out_log_lines() {
+        let stderr = "2026-01-01T00:00:00 7f -1 auth: failed to decode key 'AQsecret'\nrbd: no\n";
+        let (operation, stdout) = ("rbd info".to_owned(), String::new());
+        let output = ToolOutput { operation, code: Some(1), stdout, stderr: stderr.to_owned() };
+        assert_eq!(output.text().unwrap_err().message, "`rbd info` failed: rbd: no");
+    }
+}

@@ -1,0 +1,70 @@
+//! Copies the content of a disk into an empty disk. Both may be in any kind of pool.
+
+use std::ffi::OsStr;
+use std::time::Duration;
+
+use novacron_driver::backup::DiskLayers;
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::units::Bytes;
+use novacron_model::{Code, Error, Result};
+
+use super::{Limits, QemuImg, time_for};
+use crate::{Percent, io_error, layers, qcow2};
+
+/// The parameters of [`QemuImg::write_disk`].
+#[derive(Debug, Clone, Copy)]
+pub struct DiskCopy<'a> {
+    /// No guest may write to it.
+    pub from: &'a DiskLayers,
+    /// It reads as zeros, has no backing image, and is at least as large as `from`.
+    pub to: &'a DiskLayers,
+    pub size: Bytes,
+    /// In bytes per second.
+    pub bandwidth: Option<Bytes>,
+    /// Also copies the consistent dirty bitmaps. Both disks must be qcow2.
+    pub bitmaps: bool,
+}
+
+impl QemuImg {
+    /// Returns once the data is durable. Zeros are not written, so a thin target stays thin.
+    pub async fn write_disk(&self, copy: DiskCopy<'_>, progress: Percent<'_>) -> Result<()> {
+        let (from, to) = (image_options(copy.from)?, image_options(copy.to)?);
+        // The default cache mode never flushes. A block device reports a full thin pool at once
+        // only without the page cache.
+        let cache =
+            if matches!(copy.to.source, DiskSource::File(_)) { "writeback" } else { "none" };
+        let mut args = vec!["convert", "-p", "-n", "--target-is-zero", "-t", cache];
+        if cache == "none" {
+            args.push("-W");
+        }
+        let rate = copy.bandwidth.map(|limit| limit.0.to_string());
+        args.extend(rate.iter().flat_map(|rate| ["-r", rate.as_str()]));
+        if copy.bitmaps {
+            args.extend(["--bitmaps", "--skip-broken-bitmaps"]);
+        }
+        args.extend(["--image-opts", "--target-image-opts", &from, &to]);
+        let args: Vec<&OsStr> = args.into_iter().map(OsStr::new).collect();
+        let throttled = copy.bandwidth.map_or(0, |limit| copy.size.0 / limit.0.max(1));
+        let time = time_for(copy.size.0) + Duration::from_secs(throttled);
+        let result = self.run(&args, Limits { output: u64::MAX, time }, progress).await?;
+        if io_error::is_no_space(&result.stderr) {
+            let message = format!("the pool of {} is full", copy.to.source);
+            return Err(Error::new(Code::StorageFull, message).hint("free space in the pool"));
+        }
+        if !result.status.success() {
+            return Err(Error::unavailable(result.failure("convert").message));
+        }
+        // `qemu-img` ignores errors of its final flush.
+        let Some(path) = copy.to.source.path() else { return Ok(()) };
+        let file = tokio::fs::File::open(path).await.map_err(io_error::at(path, "open"))?;
+        file.sync_all().await.map_err(io_error::at(path, "write"))
+    }
+}
+
+fn image_options(disk: &DiskLayers) -> Result<String> {
+    if let Some(path) = disk.source.path() {
+        qcow2::check_names((path, disk.format), disk.backing.is_some())?;
+    }
+    let backing = disk.backing.as_ref().map(|(source, format)| (source, *format));
+    layers::source_options((&disk.source, disk.format), backing)
+}
