@@ -6,7 +6,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// Why an operation failed. No error damages an earlier backup.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("the repository is full ({0}); prune it or add space")]
+    #[error("the repository is full ({0}); delete backups and prune it, or add space")]
     Full(String),
     #[error("the repository is unreachable ({0}); check its address, the network and the mount")]
     Unreachable(String),

@@ -19,6 +19,9 @@ use crate::session::{Session, age};
 use crate::storage::TEMPORARY;
 use crate::{Error, Namespace, Result, Transfer};
 
+/// Repacking marks the old packs after every this many new ones, so it needs little free space.
+const REPACK_STEP: usize = 4;
+
 #[derive(Debug, Clone)]
 pub struct PruneOptions {
     /// The minimum time from marking a pack to deleting it, so that readers of a deleted backup
@@ -75,7 +78,7 @@ impl Namespace {
     /// can still use. Freeing space therefore takes two runs, [`PruneOptions::grace`] apart.
     ///
     /// Fails without deleting any pack if a backup object is damaged, because its chunks are then
-    /// unknown; delete that backup first.
+    /// unknown; delete that backup first. In a full repository, a run does as much as fits.
     pub async fn prune(&self, options: &PruneOptions) -> Result<PruneReport> {
         let session = Session::begin(self).await?;
         let (now, seen) = session.survey(options.lease_timeout).await?;
@@ -89,12 +92,27 @@ impl Namespace {
         let writers = list_names(self, SESSIONS).await?;
         let references = self.find_references(&index).await?;
         let mut actions = choose_actions(&index, &references, &writers, options);
+        // A directory that was unmounted meanwhile lists no backups, and has no lease.
+        session.check_lease().await?;
 
         // Unused packs go first, to make space for repacking in a full repository.
         let mut report = PruneReport::default();
-        self.remove_packs(&index, &actions, Action::Remove, &due, &mut report).await?;
-        report.repacked_bytes = self.repack(&session, &index, &references, &mut actions).await?;
-        self.remove_packs(&index, &actions, Action::Repack, &due, &mut report).await?;
+        let mut packs: Vec<usize> = (0..actions.len()).collect();
+        packs.retain(|pack| actions[*pack] == Action::Remove);
+        self.remove_packs(&index, &packs, &due, &mut report).await?;
+        let mut writer = PackWriter::new(self, &session, &Transfer::default());
+        for step in plan_repack(&index, &references, &actions, REPACK_STEP * self.pack_size()) {
+            match self.copy_chunks(&mut writer, &index, &step, &mut actions).await {
+                // A later run continues in the space that this one frees.
+                Err(Error::Full(_)) if report.deleted_bytes + report.pending_bytes > 0 => break,
+                other => other?,
+            }
+            report.repacked_bytes = writer.stored_bytes;
+            packs = step.iter().map(|at| index.entries[*at as usize].pack as usize).collect();
+            packs.dedup();
+            packs.retain(|pack| actions[*pack] == Action::Repack);
+            self.remove_packs(&index, &packs, &due, &mut report).await?;
+        }
 
         // A crash between deleting a pack and its mark leaves the mark behind.
         for pack in &index.packs {
@@ -129,23 +147,16 @@ impl Namespace {
         Ok(references)
     }
 
-    /// Copies the needed chunks out of the packs to repack. Keeps those with a damaged chunk.
-    async fn repack(
+    /// Copies the chunks at these positions of the index. Keeps the packs with a damaged chunk.
+    async fn copy_chunks(
         &self,
-        session: &Session,
+        writer: &mut PackWriter,
         index: &Index,
-        references: &References,
+        positions: &[u32],
         actions: &mut [Action],
-    ) -> Result<u64> {
-        let entry = |position: u32| -> &Entry { &index.entries[position as usize] };
-        let mut moves: Vec<u32> = (0..index.entries.len() as u32)
-            .filter(|at| references.used[*at as usize])
-            .filter(|at| actions[entry(*at).pack as usize] == Action::Repack)
-            .collect();
-        moves.sort_unstable_by_key(|at| (entry(*at).pack, entry(*at).offset));
-        let mut writer = PackWriter::new(self, session, &Transfer::default());
-        for batch in moves.chunks(4 * BATCH) {
-            let ids: Vec<ChunkId> = batch.iter().map(|at| entry(*at).id).collect();
+    ) -> Result<()> {
+        for batch in positions.chunks(4 * BATCH) {
+            let ids: Vec<ChunkId> = batch.iter().map(|at| index.entries[*at as usize].id).collect();
             for (id, blob) in ids.iter().zip(fetch(self, index, &ids, Form::Encoded).await?) {
                 if let Some(blob) = blob {
                     writer.add(id, &blob).await?;
@@ -156,23 +167,19 @@ impl Namespace {
                 }
             }
         }
-        writer.flush().await?;
-        Ok(writer.stored_bytes)
+        writer.flush().await
     }
 
-    /// Deletes the `selected` packs that are `due`, and marks the others.
+    /// Deletes the `packs` that are `due`, and marks the others.
     async fn remove_packs(
         &self,
         index: &Index,
-        actions: &[Action],
-        selected: Action,
+        packs: &[usize],
         due: &BTreeSet<String>,
         report: &mut PruneReport,
     ) -> Result<()> {
-        for (pack, action) in index.packs.iter().zip(actions) {
-            if *action != selected {
-                continue;
-            }
+        for number in packs {
+            let pack = &index.packs[*number];
             if due.contains(&pack.name) {
                 self.delete_object(PACKS, &pack.name).await?;
                 self.delete_markers(&pack.name).await?;
@@ -230,4 +237,31 @@ fn choose_actions(
         _ => Action::Repack,
     });
     actions.collect()
+}
+
+/// The index positions of the chunks to copy, in steps of whole packs and about `step_bytes`.
+fn plan_repack(
+    index: &Index,
+    references: &References,
+    actions: &[Action],
+    step_bytes: usize,
+) -> Vec<Vec<u32>> {
+    let entry = |position: u32| -> &Entry { &index.entries[position as usize] };
+    let mut positions: Vec<u32> = (0..index.entries.len() as u32)
+        .filter(|at| references.used[*at as usize])
+        .filter(|at| actions[entry(*at).pack as usize] == Action::Repack)
+        .collect();
+    positions.sort_unstable_by_key(|at| (entry(*at).pack, entry(*at).offset));
+    let (mut steps, mut total) = (Vec::<Vec<u32>>::new(), 0);
+    for pack in positions.chunk_by(|a, b| entry(*a).pack == entry(*b).pack) {
+        let bytes: usize = pack.iter().map(|at| entry(*at).length as usize).sum();
+        total += bytes;
+        if let Some(step) = steps.last_mut().filter(|_| total <= step_bytes) {
+            step.extend_from_slice(pack);
+        } else {
+            steps.push(pack.to_vec());
+            total = bytes;
+        }
+    }
+    steps
 }

@@ -18,6 +18,8 @@ use crate::node::{Node, project_of};
 use crate::report;
 
 const DAMAGED_FILES_MAX: usize = 100;
+/// The most runs of a prune without a grace period. A nearly full repository needs several.
+const PRUNE_RUNS_MAX: usize = 16;
 /// The most ids that fit in one transaction.
 const LISTED_MAX: usize = 50_000;
 /// A scan hands over its backups in lists of about this size.
@@ -148,7 +150,10 @@ impl JobRun<'_> {
         options.grace = self.job.spec.grace.map_or(options.grace, |it| Duration::from_secs(it.0));
         let mut report = namespace.prune(&options).await.map_err(engine_error)?;
         // One run only marks; the next one deletes.
-        if options.grace.is_zero() && report.pending_bytes > 0 {
+        for _ in 1..PRUNE_RUNS_MAX {
+            if !options.grace.is_zero() || report.marked_packs == 0 {
+                break;
+            }
             self.result.freed.0 += report.deleted_bytes;
             report = namespace.prune(&options).await.map_err(engine_error)?;
         }

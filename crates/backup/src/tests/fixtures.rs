@@ -37,6 +37,8 @@ pub struct Memory {
     objects: Arc<Mutex<Objects>>,
     /// The fault, and the number of operations before it.
     fault: Mutex<Option<(Fault, i64)>>,
+    /// The most bytes that this client's writes may fill the store to.
+    pub capacity: Mutex<Option<usize>>,
     pub paused: Notify,
     pub resume: Notify,
 }
@@ -106,7 +108,12 @@ impl Storage for Memory {
     }
 
     async fn put(&self, path: &str, data: Bytes) -> Result<()> {
+        let capacity = *self.capacity.lock().unwrap();
         self.operate(|objects| {
+            let used: usize = objects.values().map(|(data, _)| data.len()).sum();
+            if capacity.is_some_and(|capacity| used + data.len() > capacity) {
+                return Err(Error::Full(path.into()));
+            }
             objects.insert(path.into(), (data, SystemTime::now()));
             Ok(())
         })

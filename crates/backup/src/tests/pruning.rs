@@ -3,8 +3,8 @@
 use std::pin::pin;
 
 use super::fixtures::{
-    Fault, Memory, assert_clean, back_up, disk, empty, holds, no_grace, open, prune_twice, request,
-    submit,
+    CHUNK, Fault, Memory, assert_clean, back_up, disk, empty, holds, no_grace, open, prune_twice,
+    request, submit,
 };
 use crate::{BlockSource, CHUNK_SIZE, Error, PruneOptions};
 
@@ -109,4 +109,23 @@ async fn marked_packs_stay_for_the_grace_period() {
     assert!(waiting.deleted_packs == 0 && waiting.pending_bytes > CHUNK_SIZE);
     assert_eq!(namespace.prune(&no_grace()).await.unwrap().deleted_bytes, waiting.pending_bytes);
     assert_eq!(namespace.usage().await.unwrap(), 0);
+}
+
+#[tokio::test]
+async fn a_nearly_full_repository_is_repacked_over_several_runs() {
+    let (storage, namespace) = empty().await;
+    let seeds: Vec<u64> = (1..=90).collect();
+    let kept = disk(&seeds.iter().copied().step_by(3).collect::<Vec<_>>());
+    back_up(&namespace, "deleted", &disk(&seeds)).await;
+    back_up(&namespace, "kept", &kept).await;
+    namespace.delete("deleted").await.unwrap();
+
+    *storage.capacity.lock().unwrap() = Some(91 * CHUNK);
+    assert!(matches!(namespace.prune(&no_grace()).await, Err(Error::Full(_))));
+    *storage.capacity.lock().unwrap() = Some(104 * CHUNK);
+    for _ in 0..3 {
+        namespace.prune(&no_grace()).await.unwrap();
+        assert!(holds(&namespace, "kept", &kept).await.unwrap());
+    }
+    assert!(namespace.usage().await.unwrap() < 31 * CHUNK_SIZE);
 }
