@@ -4,6 +4,9 @@
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why an operation failed. No error damages an earlier backup.
+///
+/// Tenants read the messages, so they name objects by their path in the repository, and never the
+/// repository's location.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the repository is full ({0}); delete backups and prune it, or add space")]
@@ -15,11 +18,13 @@ pub enum Error {
     /// Any other failure of the storage back end.
     #[error("the repository's storage failed: {0}")]
     Storage(String),
-    #[error("{0} is not a backup repository; check the location and that it is mounted")]
+    /// Holds the location.
+    #[error("the location is not a backup repository; check it, and that it is mounted")]
     NotRepository(String),
     #[error("the repository has format version {0}; upgrade NovaCron to use it")]
     NewerFormat(u32),
-    #[error("the key matches no project in {0}; use the key exported for this repository")]
+    /// Holds the location.
+    #[error("the key matches no project in the repository; use the key exported for it")]
     WrongKey(String),
     #[error("{0} does not exist")]
     NotFound(String),

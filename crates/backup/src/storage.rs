@@ -49,7 +49,7 @@ pub struct Object {
 /// durable and visible to all readers and listings.
 #[async_trait]
 pub trait Storage: Send + Sync {
-    /// The location for messages, without secrets.
+    /// The location for logs, without secrets.
     fn describe(&self) -> String;
 
     /// Writes or replaces an object.

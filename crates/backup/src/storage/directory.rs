@@ -29,8 +29,8 @@ impl Directory {
         path: &str,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
-        let path = self.root.join(path);
-        tokio::task::spawn_blocking(move || work(&path).map_err(|e| classify(&path, &e))).await?
+        let file = self.root.join(path);
+        tokio::task::spawn_blocking(move || work(&file)).await?.map_err(|e| classify(path, &e))
     }
 
     async fn write(&self, path: &str, data: Bytes, replace: bool) -> Result<bool> {
@@ -154,10 +154,11 @@ fn walk(directory: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Result
     Ok(())
 }
 
-fn classify(path: &Path, error: &io::Error) -> Error {
-    let detail = format!("{}: {error}", path.display());
+/// `path` is relative to the repository.
+fn classify(path: &str, error: &io::Error) -> Error {
+    let detail = format!("{path}: {error}");
     match error.kind() {
-        ErrorKind::NotFound => Error::NotFound(path.display().to_string()),
+        ErrorKind::NotFound => Error::NotFound(path.to_owned()),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Error::Full(detail),
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Error::Denied(detail),
         ErrorKind::StaleNetworkFileHandle
@@ -175,7 +176,7 @@ mod tests {
 
     #[test]
     fn system_errors_are_classified() {
-        let of = |errno: Errno| classify(Path::new("/srv/backups"), &errno.into());
+        let of = |errno: Errno| classify("config", &errno.into());
         assert!(matches!(of(Errno::NOSPC), Error::Full(_)));
         assert!(matches!(of(Errno::DQUOT), Error::Full(_)));
         assert!(matches!(of(Errno::ROFS), Error::Denied(_)));

@@ -65,6 +65,8 @@ pub(super) struct S3 {
     store: AmazonS3,
     prefix: Path,
     description: String,
+    /// The endpoint, bucket and access key id, which errors must not contain.
+    private: [String; 3],
 }
 
 impl S3 {
@@ -89,28 +91,28 @@ impl S3 {
             .map_err(|error| Error::Invalid(format!("the S3 location is invalid: {error}")))?;
         let prefix = Path::parse(location.prefix.trim_matches('/'))
             .map_err(|error| Error::Invalid(format!("the S3 prefix is invalid: {error}")))?;
-        Ok(Self { store, prefix, description: format!("{location:?}") })
+        let host = location.endpoint.split('/').nth(2).unwrap_or_default().to_owned();
+        let private = [host, location.bucket.clone(), location.access_key_id.clone()];
+        Ok(Self { store, prefix, description: format!("{location:?}"), private })
     }
 
     fn path(&self, path: &str) -> Path {
         self.prefix.parts().chain(Path::from(path).parts()).collect()
     }
 
-    fn classify(&self, error: &object_store::Error) -> Error {
+    fn classify(&self, path: &str, error: &object_store::Error) -> Error {
         use object_store::Error as S3Error;
         let full = error.to_string();
-        let detail = stable_description(&full);
+        let detail = stable_description(&full, &self.private);
         let mentions = |codes: &[&str]| codes.iter().any(|code| full.contains(code));
         let first: &(dyn std::error::Error + 'static) = error;
         let mut causes = std::iter::successors(Some(first), |cause| (*cause).source());
         match error {
-            _ if mentions(&["NoSuchBucket"]) => {
-                Error::Storage(format!("the bucket of {} does not exist", self.description))
-            }
+            _ if mentions(&["NoSuchBucket"]) => Error::Storage("the bucket does not exist".into()),
             _ if mentions(&["QuotaExceeded", "StorageFull", "507 Insufficient"]) => {
                 Error::Full(detail)
             }
-            S3Error::NotFound { path, .. } => Error::NotFound(path.clone()),
+            S3Error::NotFound { .. } => Error::NotFound(path.to_owned()),
             S3Error::PermissionDenied { .. } | S3Error::Unauthenticated { .. } => {
                 Error::Denied(detail)
             }
@@ -126,8 +128,9 @@ impl S3 {
 }
 
 /// The cause of a failed request, without its duration and request id. Callers compare errors to
-/// decide whether a retry has anything new to report.
-fn stable_description(error: &str) -> String {
+/// decide whether a retry has anything new to report. Words that contain a `private` text are
+/// left out.
+fn stable_description(error: &str, private: &[String]) -> String {
     let cause = error.split_once(" - ").map_or(error, |(_, cause)| cause);
     let element = |name: &str| {
         let (_, rest) = cause.split_once(format!("<{name}>").as_str())?;
@@ -135,7 +138,10 @@ fn stable_description(error: &str) -> String {
     };
     let status = cause.split('<').next().unwrap_or(cause).trim_end_matches([':', ' ', '\n']);
     let parts = [Some(status), element("Code"), element("Message")];
-    parts.into_iter().flatten().collect::<Vec<&str>>().join(": ")
+    let text = parts.into_iter().flatten().collect::<Vec<&str>>().join(": ");
+    let is_private = |word: &str| private.iter().any(|it| word.contains(it.as_str()));
+    let words = text.split(' ').map(|word| if is_private(word) { "[hidden]" } else { word });
+    words.collect::<Vec<&str>>().join(" ")
 }
 
 #[async_trait]
@@ -145,7 +151,11 @@ impl Storage for S3 {
     }
 
     async fn put(&self, path: &str, data: Bytes) -> Result<()> {
-        self.store.put(&self.path(path), data.into()).await.map(drop).map_err(|e| self.classify(&e))
+        self.store
+            .put(&self.path(path), data.into())
+            .await
+            .map(drop)
+            .map_err(|e| self.classify(path, &e))
     }
 
     async fn put_new(&self, path: &str, data: Bytes) -> Result<bool> {
@@ -156,32 +166,33 @@ impl Storage for S3 {
             Err(object_store::Error::AlreadyExists { .. }) => {
                 Ok(self.get(path, None).await? == data)
             }
-            Err(error) => Err(self.classify(&error)),
+            Err(error) => Err(self.classify(path, &error)),
         }
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        let path = self.path(path);
+        let object = self.path(path);
         let data = match range {
-            Some(range) => self.store.get_range(&path, range).await,
-            None => async { self.store.get(&path).await?.bytes().await }.await,
+            Some(range) => self.store.get_range(&object, range).await,
+            None => async { self.store.get(&object).await?.bytes().await }.await,
         };
-        data.map_err(|e| self.classify(&e))
+        data.map_err(|e| self.classify(path, &e))
     }
 
     async fn list(&self, directory: &str) -> Result<Vec<Object>> {
-        let directory = self.path(directory);
-        let skip = directory.as_ref().len() + 1;
-        let objects = self.store.list(Some(&directory)).map_ok(move |meta| Object {
+        let prefix = self.path(directory);
+        let skip = prefix.as_ref().len() + 1;
+        let objects = self.store.list(Some(&prefix)).map_ok(move |meta| Object {
             name: meta.location.as_ref().get(skip..).unwrap_or_default().to_owned(),
             size: meta.size,
             modified: meta.last_modified.into(),
         });
-        objects.try_collect().await.map_err(|e| self.classify(&e))
+        objects.try_collect().await.map_err(|e| self.classify(directory, &e))
     }
 
     async fn delete(&self, path: &str) -> Result<()> {
-        optional(self.store.delete(&self.path(path)).await.map_err(|e| self.classify(&e))).map(drop)
+        let deleted = self.store.delete(&self.path(path)).await;
+        optional(deleted.map_err(|e| self.classify(path, &e))).map(drop)
     }
 }
 
@@ -194,7 +205,14 @@ mod tests {
         let error = "Error performing GET http://host/b/config in 27.8ms - 403 Forbidden: \
                      <?xml version=\"1.0\"?>\n<Error><Code>Denied</Code><Message>No.</Message>\
                      <RequestId>18F4</RequestId></Error>";
-        assert_eq!(stable_description(error), "403 Forbidden: Denied: No.");
-        assert_eq!(stable_description("no route"), "no route");
+        assert_eq!(stable_description(error, &[]), "403 Forbidden: Denied: No.");
+        assert_eq!(stable_description("no route", &[]), "no route");
+    }
+
+    #[test]
+    fn an_error_does_not_name_the_bucket() {
+        let error = "403 Forbidden: <Error><Message>no access to arn:aws:s3:::vault/a</Message>";
+        let description = stable_description(error, &["vault".to_owned()]);
+        assert_eq!(description, "403 Forbidden: no access to [hidden]");
     }
 }

@@ -67,6 +67,22 @@ async fn an_unmounted_directory_is_not_an_empty_repository() {
     assert!(matches!(namespace.manifest("a").await, Err(Error::NotRepository(_))));
 }
 
+#[tokio::test]
+async fn errors_do_not_show_the_location() {
+    let directory = tempfile::tempdir().unwrap();
+    let location = |name: &str| Location::Directory(directory.path().join(name));
+    std::fs::write(directory.path().join("secret-file"), "").unwrap();
+    let repository = Repository::create(&location("secret-vault")).await.unwrap();
+    for error in [
+        Repository::open(&location("secret-absent")).await.unwrap_err(),
+        Repository::create(&location("secret-file")).await.unwrap_err(),
+        repository.namespace(&key()).await.unwrap_err(),
+        location("secret-vault").storage().unwrap().get("absent", None).await.unwrap_err(),
+    ] {
+        assert!(!error.to_string().contains("secret"), "{error}");
+    }
+}
+
 /// Kills a server when the test ends.
 pub struct Server(pub Child);
 
@@ -128,8 +144,9 @@ async fn minio_holds_a_repository() {
     assert!(matches!(Repository::open(&denied).await, Err(Error::Denied(_))));
     assert!(matches!(denied.storage().unwrap().list("namespaces").await, Err(Error::Denied(_))));
     let absent = Location::S3(S3Location { bucket: "absent".into(), ..valid });
-    assert!(Repository::create(&absent).await.unwrap_err().to_string().contains("bucket of"));
+    assert!(Repository::create(&absent).await.unwrap_err().to_string().contains("bucket does"));
     drop(server);
     let error = Repository::open(&location).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable(_)), "{error}");
+    assert!(!error.to_string().contains(&address), "{error}");
 }
