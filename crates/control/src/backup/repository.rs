@@ -27,6 +27,7 @@ impl Resource for Repository {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let mut spec = draft.spec;
         check_spec(request, &mut spec, None)?;
+        check_location_unused(request.state, &spec)?;
         let repository = Object::<Self> { meta, spec, status: RepositoryStatus::default() };
         request.put_new(&mut txn, &repository, Vec::new())?;
         Ok(Admitted::done(txn))
@@ -99,6 +100,23 @@ fn check_spec(
         }
         _ => Err(Error::invalid("spec", "a repository needs either a path or an S3 bucket")),
     }
+}
+
+/// With two names for one location, a backup and its replica would be the same data.
+fn check_location_unused(state: &Snapshot, spec: &RepositorySpec) -> Result<()> {
+    let segments = |spec: &RepositorySpec| -> Vec<String> {
+        let location = spec.path.as_ref().or(spec.s3.as_ref().map(|s3| &s3.url));
+        let parts = location.into_iter().flat_map(|location| location.split('/'));
+        parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
+    };
+    let all = object::list::<Repository>(state, None);
+    let Some(other) = all.iter().find(|other| segments(&other.spec) == segments(spec)) else {
+        return Ok(());
+    };
+    let field = if spec.path.is_some() { "spec.path" } else { "spec.s3.url" };
+    Err(Error::conflict(format!("repository \"{}\" already has this location", other.name()))
+        .at(field)
+        .hint("use that repository, or choose another location"))
 }
 
 fn check_path(path: &str) -> Result<()> {

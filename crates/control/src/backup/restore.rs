@@ -8,6 +8,7 @@ use novacron_model::backup::{BackupData, BackupDisk};
 use novacron_model::compute::vm::Run;
 use novacron_model::request::DraftMeta;
 use novacron_model::storage::pool;
+use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::{DiskFormat, VolumeSpec, VolumeStatus};
 use novacron_model::task::{Action, TaskSpec};
 use novacron_model::{Backup, Error, Name, Object, Pool, Result, Task, Vm, Volume, key};
@@ -220,6 +221,7 @@ fn restore_in_place(
     if !vm::is_stopped(&target) {
         return Err(Error::conflict(format!("VM \"{name}\" is not stopped")).hint("stop it first"));
     }
+    check_no_snapshot_work(state, &target)?;
     require_no_running_backup(state, txn, &target)?;
     volume_copy::require_no_disk_copies(state, txn, &project, &target)?;
     // Requests that were admitted on the VM's earlier state must be admitted again.
@@ -241,6 +243,22 @@ fn restore_in_place(
     let text = format!("VM \"{name}\" is restored in place from backup \"{}\"", backup.name());
     request.record_event(txn, "vm.restoring", &target.reference(), text)?;
     Ok(task)
+}
+
+/// The node would order a pending snapshot or rollback after the restore.
+fn check_no_snapshot_work(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
+    let snapshots =
+        object::indexed::<novacron_model::Snapshot>(state, index::VM, &vm.meta.uid.to_string());
+    let rolled_back = vm.status.runtime.as_ref().map_or(0, |runtime| runtime.done.restore);
+    let work = if rolled_back < vm.status.orders.restore {
+        "restored to a snapshot"
+    } else if snapshots.iter().any(|snapshot| snapshot.status.state == SnapshotState::Creating) {
+        "snapshotted"
+    } else {
+        return Ok(());
+    };
+    let message = format!("VM \"{}\" is being {work}", vm.name());
+    Err(Error::conflict(message).hint("wait until that is done"))
 }
 
 /// The name of the VM's volume that receives a disk.
@@ -300,6 +318,15 @@ pub(crate) fn check_disks_complete(
     vm: &Object<Vm>,
 ) -> Result<()> {
     check_disks(state, project, vm, check_complete)
+}
+
+/// Applies [`check_not_being_written`] to all disks of a VM.
+pub(crate) fn check_disks_not_being_written(
+    state: &Snapshot,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+) -> Result<()> {
+    check_disks(state, project, vm, check_not_being_written)
 }
 
 pub(super) fn check_disks(

@@ -5,7 +5,7 @@ use novacron_control::cluster::maintenance;
 use novacron_control::compute::vm;
 use novacron_model::compute::vm::Run;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Backup, Network, Node, Result, Vm, Volume};
+use novacron_model::{Backup, Network, Node, Repository, Result, Snapshot, Vm, Volume};
 use serde_json::{Value, from_value, json};
 use uuid::Uuid;
 
@@ -53,6 +53,32 @@ fn an_instant_restore_holds_its_backup_and_key_until_the_disk_is_complete() {
     world.run();
     assert!(secrets::needed_by(&world.snapshot(), &volume_key, "n1").is_empty());
     world.delete::<Backup>("one", true).unwrap();
+}
+
+#[test]
+fn a_snapshot_rollback_and_a_restore_in_place_exclude_each_other() {
+    let mut world = site().world;
+    world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
+    assert!(error_text(restore_one(&mut world, json!({"in_place": true}))).contains("snapshotted"));
+    world.run();
+    let roll_back = |world: &mut World| {
+        let body = from_value(json!({"snapshot": "before"})).unwrap();
+        world.vm_action("web", |request, web| vm::restore(request, web, &body))
+    };
+    roll_back(&mut world).unwrap();
+    let refused = restore_one(&mut world, json!({"in_place": true}));
+    assert!(error_text(refused).contains("is being restored to a snapshot"));
+    world.run();
+    restore_one(&mut world, json!({"in_place": true})).unwrap();
+    assert!(error_text(roll_back(&mut world)).contains("is being restored from backup"));
+}
+
+#[test]
+fn two_repositories_cannot_have_the_same_location() {
+    let mut world = site().world;
+    let again = world.create::<Repository>("again", json!({"path": "/srv//vault/"}));
+    assert!(error_text(again).contains("repository \"vault\""));
+    world.create::<Repository>("other", json!({"path": "/srv/vault2"})).unwrap();
 }
 
 #[test]

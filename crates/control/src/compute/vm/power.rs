@@ -106,6 +106,7 @@ pub fn restore(
     vm.spec.driver.require(Capability::Snapshots)?;
     check_not_deleting_or_migrating(vm)?;
     let project = request.project_ref()?;
+    crate::backup::restore::check_disks_not_being_written(request.state, &project, vm)?;
     let name = format!("{}.{}", vm.name(), body.snapshot);
     let snapshot = volume_copy::snapshot_of_vm(request.state, &project, vm, &name)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found("snapshot", &name).at("snapshot"))?;
