@@ -4,6 +4,7 @@
 mod fill;
 mod live;
 mod offline;
+mod scratch;
 mod server;
 
 use std::sync::Arc;
@@ -70,9 +71,13 @@ impl Backups for QemuHypervisor {
     }
 
     async fn prepare(&self, capture: &Capture) -> Result<()> {
+        let scratch = match &capture.handle {
+            Some(handle) => self.claim_scratch(&*self.guest(handle)?, capture)?,
+            None => 0,
+        };
         for disk in &capture.disks {
             match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
-                Some((guest, node)) => guest.prepare_capture(&node, disk, capture).await?,
+                Some((guest, node)) => guest.prepare_capture(&node, disk, capture, scratch).await?,
                 None if disk.layers.format == DiskFormat::Qcow2 => {
                     self.image_tool()
                         .add_bitmap(disk.layers.source.file()?, &capture.new_bitmap)

@@ -49,6 +49,8 @@ pub(super) struct Guest {
     pub agent: Mutex<AgentCache>,
     /// Held while QEMU is queried for its counters.
     pub stats_query: Arc<tokio::sync::Mutex<()>>,
+    /// The bytes that the scratch files of a running backup may grow to.
+    pub scratch_claim: AtomicU64,
 }
 
 /// The cached state of the guest agent.

@@ -578,6 +578,7 @@ impl Shared {
             link: tokio::sync::watch::channel(None).0,
             agent: Mutex::default(),
             stats_query: Arc::default(),
+            scratch_claim: 0.into(),
         });
         guests.insert(uid, Arc::clone(&guest));
         guest.keep_connected(self.stop.clone());

@@ -15,22 +15,22 @@
 use std::fs::{self, File};
 use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use novacron_driver::backup::{Capture, CaptureDisk, DirtyBitmap, DiskExport, NbdExport};
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Bytes, Code, Error, Result};
+use novacron_model::{Bytes, Error, Result};
 use novacron_storage::qcow2;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use super::scratch;
 use crate::guest::Guest;
 use crate::run_dir::io_failed;
 
 pub(super) const SOCKET: &str = "backup.sock";
 const SCRATCH_FILE: &str = "backup-scratch.qcow2";
-const SCRATCH_MIN: Bytes = Bytes::mib(4);
 /// The disabled copy of the base bitmap; NBD cannot export one that still changes.
 const EXPORTED_BITMAP: &str = "novacron-export";
 /// How long a guest's write may wait for the scratch file, in seconds.
@@ -87,11 +87,12 @@ impl Guest {
         node: &str,
         disk: &CaptureDisk,
         capture: &Capture,
+        scratch_limit: u64,
     ) -> Result<()> {
         let persistent = disk.layers.format == DiskFormat::Qcow2;
         let bitmap = json!({"node": node, "name": capture.new_bitmap, "persistent": persistent});
         self.call("block-dirty-bitmap-add", bitmap).await?;
-        self.add_scratch(node, capture).await?;
+        self.add_scratch(node, scratch_limit).await?;
         self.call("blockdev-add", switch_options(node, node)).await?;
         self.redirect_device(node, &helper("switch", node)).await?;
         let filter = json!({
@@ -102,13 +103,13 @@ impl Guest {
         self.call("blockdev-add", filter).await.map(drop)
     }
 
-    async fn add_scratch(&self, node: &str, capture: &Capture) -> Result<()> {
+    async fn add_scratch(&self, node: &str, limit: u64) -> Result<()> {
         let nodes = self.block_nodes().await?;
         let info = nodes.iter().find(|info| info["node-name"] == node);
         let size = info.and_then(|info| info["image"]["virtual-size"].as_u64());
         let size =
             size.ok_or_else(|| Error::internal(format!("QEMU reports no size of {node}")))?;
-        let limit = scratch_limit(self.run.path(), size, capture)?;
+        let limit = scratch::file_size(limit, size);
         let path = self.run.path().join(SCRATCH_FILE);
         let create = || {
             // A daemon that died here left a file that QEMU may have open.
@@ -218,7 +219,7 @@ impl Guest {
                     continue;
                 }
                 if role == "switch" {
-                    // A filter that is in use lets nobody else write to the disk.
+                    // A filter that is in use blocks all other writers of the disk.
                     let options = [switch_options(node, node)];
                     self.call("blockdev-reopen", json!({"options": options})).await?;
                     self.redirect_device(&name, node).await?;
@@ -231,21 +232,7 @@ impl Guest {
                 self.remove_bitmap(&node, &bitmap.name).await?;
             }
         }
+        self.scratch_claim.store(0, Ordering::Relaxed);
         Ok(())
     }
-}
-
-/// The size of one disk's scratch file. Half the free space stays for the guests' own disks, which
-/// may be on the same file system.
-fn scratch_limit(directory: &Path, disk_size: u64, capture: &Capture) -> Result<u64> {
-    let stats = rustix::fs::statvfs(directory);
-    let stats = stats.map_err(|error| io_failed("measure", directory, &error.into()))?;
-    let share = stats.f_bavail.saturating_mul(stats.f_frsize) / 2 / capture.disks.len() as u64;
-    let whole_disk = disk_size + disk_size / 1000 + Bytes::mib(64).0;
-    let limit = share.min(whole_disk).min(capture.scratch_limit.map_or(u64::MAX, |limit| limit.0));
-    if limit < SCRATCH_MIN.0 {
-        let message = "the node's data directory has no space for the backup's scratch files";
-        return Err(Error::new(Code::StorageFull, message).hint("free space on the VM's node"));
-    }
-    Ok(limit - limit % Bytes::MIB)
 }
