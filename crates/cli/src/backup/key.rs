@@ -10,12 +10,12 @@ use serde_json::json;
 use super::job::{self, JobArgs};
 use crate::args::{LabelArgs, draft};
 use crate::client::ApiRequest;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, seconds, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, list};
-use crate::{output, prompt};
+use crate::{input, output, prompt};
 
 const NOUN: ResourceKind<BackupKey> = ResourceKind::new(&[
     Column::NAME,
@@ -59,9 +59,7 @@ pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
         }
         KeyCommand::Import { file, name, repository } => {
             let key = match file {
-                Some(path) => std::fs::read_to_string(&path).map_err(|error| {
-                    Failure::usage(format!("cannot read {}: {error}", path.display()))
-                })?,
+                Some(path) => input::read_text(&path)?,
                 None => prompt::hidden("Backup key: ", "backup key")?,
             };
             let draft = draft(&name, &LabelArgs::default(), &json!({"key": key}));
