@@ -117,9 +117,10 @@ fn instant_restore(report: &mut Report, rounds: usize) -> Result<()> {
         "--path",
         text(&daemon.data().join("vault"))?,
     ])?;
-    let image = guest::path(Guest::Debian, false)?;
+    let image = daemon.data().join("debian.raw");
+    novacron_lab::debian_without_cloud_init(&guest::path(Guest::Debian, false)?, &image)?;
     daemon.cli(&["image", "import", text(&image)?, "--name", "debian"])?;
-    daemon.cli(&["create", "web", "--image", "debian", "--memory", "1GiB", "--cpus", "1"])?;
+    daemon.cli(&["create", "web", "--image", "debian", "--memory", "512MiB", "--cpus", "1"])?;
     daemon.cli(&["backup", "create", "web", "--name", "one"])?;
     let boot = |command: &[&str]| -> Result<f64> {
         let started = Instant::now();

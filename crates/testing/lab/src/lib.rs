@@ -12,6 +12,7 @@
 //!
 //! [`Postgres`] is a database server for such nodes. [`TestHost`] is an emulated machine with KVM.
 
+mod debian;
 mod guest;
 mod network;
 mod postgres;
@@ -27,6 +28,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+pub use debian::debian_without_cloud_init;
 pub use guest::{Netns, StandInGuest};
 use network::Network;
 pub use postgres::Postgres;

@@ -5,7 +5,7 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::fixture::{back_up, rescan_reason};
 use crate::cluster::membership::three_voters;
@@ -16,9 +16,9 @@ use crate::support::daemon::{Daemon, eventually, free_port, guest, run_on_host};
 const SECRET: &str = "test-secret";
 /// Keeps rewriting files, each named by its checksum once it is complete.
 const LOAD: &str = "mkdir -p /srv/load; cd /srv/load; while :; do \
-    head -c 256K /dev/urandom > new; sync; mv new sum-$(md5sum < new | cut -c1-32); \
-    ls -t | tail -n +40 | xargs -r rm; sleep 0.2; done";
-const CHECK_LOAD: &str = "cd /srv/load; for file in sum-*; do \
+    head -c 256K /dev/urandom > new; sync new; mv new sum-$(md5sum < new | cut -c1-32); \
+    ls -t | tail -n +40 | xargs -r rm; sleep 1; done";
+const CHECK_LOAD: &str = "for file in sum-*; do \
     [ $file = sum-$(md5sum < $file | cut -c1-32) ] || exit 1; done";
 
 struct Minio {
@@ -56,18 +56,41 @@ impl Drop for Minio {
     }
 }
 
-fn wait_for_boot(daemon: &Daemon, vm: &str) {
-    daemon.retry_until_success(BOOT, &["exec", vm, "--", "true"]);
+/// Polls slowly, to leave the CPU to the emulated guest.
+fn wait_until(daemon: &Daemon, script: &str) {
+    let deadline = Instant::now() + BOOT;
+    while !daemon.cli(&["exec", "web", "--", "sh", "-c", script]).status.success() {
+        assert!(Instant::now() < deadline, "`{script}` never succeeded\n{}", daemon.log());
+        std::thread::sleep(Duration::from_secs(2));
+    }
 }
 
 fn start_load(daemon: &Daemon) {
-    wait_for_boot(daemon, "web");
+    wait_until(daemon, "touch /run/load-started");
     daemon.sh("web", &format!("({LOAD}) </dev/null >/dev/null 2>&1 &"));
-    daemon.retry_until_success(BOOT, &["exec", "web", "--", "sh", "-c", "ls /srv/load/sum-*"]);
+    wait_until(daemon, "find /srv/load -name 'sum-*' -newer /run/load-started | grep -q .");
+}
+
+/// Reads the superblock's flag, which ext4 clears only while it is unmounted or frozen.
+fn needs_recovery(daemon: &Daemon, device: &str) -> bool {
+    let features = daemon.sh("web", &format!("od -An -tu1 -j1120 -N1 {device}"));
+    features.trim().parse::<u8>().unwrap() & 4 != 0
+}
+
+/// Mounts a backup in the guest, as for restoring single files.
+fn assert_taken_frozen(daemon: &Daemon, backup: &str) {
+    let device = "/dev/disk/by-id/virtio-backup-part1";
+    daemon.run(&["backup", "attach", backup]);
+    wait_until(daemon, &format!("test -b {device}"));
+    assert!(needs_recovery(daemon, "/dev/disk/by-id/virtio-root-part1"));
+    assert!(!needs_recovery(daemon, device), "the file system was not frozen");
+    let mount = format!("mount -o ro,norecovery {device} /mnt");
+    daemon.sh("web", &format!("{mount} && cd /mnt/srv/load && {CHECK_LOAD}"));
 }
 
 fn back_up_changes(daemon: &Daemon, name: &str) {
     let data = back_up(daemon, name);
+    println!("{name}: read {} bytes in {} ms", data["read"], data["duration_ms"]);
     assert_eq!((rescan_reason(&data), &data["consistency"]), ("", &"filesystem".into()), "{data}");
 }
 
@@ -80,8 +103,10 @@ fn a_new_cluster_restores_a_debian_guest_from_minio() {
     let (dir, nodes) = three_voters();
     let old = &nodes[0];
     minio.connect(old);
-    old.run(&["image", "import", guest("debian").to_str().unwrap(), "--name", "debian"]);
-    old.run(&["launch", "debian", "web", "--memory", "768MiB", "--cpus", "1", "--disk", "4GiB"]);
+    let image = path("debian.raw");
+    novacron_lab::debian_without_cloud_init(&guest("debian"), Path::new(&image)).unwrap();
+    old.run(&["image", "import", &image, "--name", "debian"]);
+    old.run(&["launch", "debian", "web", "--memory", "384MiB", "--cpus", "1", "--disk", "2GiB"]);
     back_up(old, "first");
     start_load(old);
     back_up_changes(old, "loaded");
@@ -104,9 +129,10 @@ fn a_new_cluster_restores_a_debian_guest_from_minio() {
     new.run(&["backup", "key", "import", &path("key"), "--repository", "vault"]);
     let started = Instant::now();
     new.run(&["backup", "restore", "migrated", "--instant"]);
-    wait_for_boot(&new, "web");
+    wait_until(&new, "true");
     println!("the guest was up {:?} after the instant restore began", started.elapsed());
-    new.sh("web", CHECK_LOAD);
+    new.sh("web", &format!("cd /srv/load && {CHECK_LOAD}"));
+    assert_taken_frozen(&new, "loaded");
     new.run(&["stop", "web", "--force"]);
     new.run(&["backup", "restore", "last", "--as", "copy"]);
     new.run(&["volume", "export", "copy-root", &path("restored.qcow2")]);
