@@ -56,6 +56,7 @@ const NODE_CPU: Related = Related {
     resolution: 0.05,
     clause: "began using {} on the same node",
 };
+const OWN_CPU: Related = Related { relation: Relation::Own, clause: "began using {}", ..NODE_CPU };
 const NODE_MEMORY: Related = Related {
     relation: Relation::Node,
     query: "novacron_vm_memory_bytes",
@@ -73,7 +74,9 @@ const OWN_REQUESTS: Related = Related {
 fn related(metric: ResourceMetric, is_node: bool) -> &'static [Related] {
     match (metric, is_node) {
         (ResourceMetric::DiskLatency, _) => &[POOL_WRITES, POOL_READS],
-        (ResourceMetric::CpuSteal, _) | (ResourceMetric::Cpu, true) => &[NODE_CPU],
+        // A VM that asks for more CPU time also waits more.
+        (ResourceMetric::CpuSteal, _) => &[NODE_CPU, OWN_CPU],
+        (ResourceMetric::Cpu, true) => &[NODE_CPU],
         (ResourceMetric::Memory, true) => &[NODE_MEMORY],
         (ResourceMetric::Cpu | ResourceMetric::Memory, false) => &[OWN_REQUESTS],
         _ => &[],

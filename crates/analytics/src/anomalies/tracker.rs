@@ -9,6 +9,8 @@ use novacron_ml::anomaly::{ALERT_RARITY, Detector};
 const PERSISTENCE: usize = 3;
 /// An anomaly ends after this many consecutive normal samples.
 const RECOVERY: usize = 5;
+/// The first samples of a series show a boot. Learned as normal, its peaks would hide later faults.
+const BOOT_SAMPLES: usize = 10;
 /// The number of samples in which causes are looked for.
 pub const CONTEXT: usize = 64;
 
@@ -36,6 +38,10 @@ impl Tracker {
     /// Ignores a sample that is not newer than the last one, so that a range can be read twice.
     pub fn observe(&mut self, sample: Sample) {
         if self.last().is_some_and(|last| sample.time <= last.time) {
+            return;
+        }
+        if self.recent.len() < BOOT_SAMPLES {
+            self.recent.push_back((sample, true));
             return;
         }
         let Some(verdict) = self.detector.observe(sample) else { return };
@@ -75,5 +81,21 @@ impl Tracker {
         };
         let normal: Vec<_> = self.recent.iter().rev().take_while(is_normal).collect();
         normal.last().filter(|_| normal.len() >= RECOVERY).map(|(sample, _)| sample.time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn contention_during_the_boot_does_not_hide_a_later_fault() {
+        let mut tracker = Tracker::new(0.05);
+        for minute in 0..164 {
+            let noise = f64::from(minute * 7 % 5) / 100.0;
+            let steal = if (5..160).contains(&minute) { noise } else { 0.6 };
+            tracker.observe(Sample::new(i64::from(minute) * 60_000, steal));
+        }
+        assert_eq!(tracker.onset().map(|onset| onset.time), Some(160 * 60_000));
     }
 }

@@ -12,15 +12,19 @@ const SETTINGS: &str = "[metrics]\ninterval = 1\n[alerts]\ninterval = 1\n";
 /// Uses a part of a CPU.
 const STEADY_LOAD: &str =
     "while :; do i=0; while [ $i -lt 1000 ]; do i=$((i+1)); done; sleep 0.15; done";
-const FULL_LOAD: &str = "while :; do :; done";
+/// Ends by itself, because it leaves little of that CPU to the rest of the machine.
+const FULL_LOAD: &str = "while :; do :; done & sleep 45; kill $!";
 
-/// Puts a guest on the first CPU, with a priority above the machine's other work.
-fn confine(node: &Daemon, vm: &str, nice: &str) {
+/// Puts a guest on the first CPU with real-time priority, so that only the other guest delays it.
+/// QEMU's main thread comes first, because it serves the metrics.
+fn confine(node: &Daemon, vm: &str) {
     let pid = pid_of(&node.vm(vm)).to_string();
-    let script = "taskset -a -c -p 0 $0 && renice -n $1 -p $(ls /proc/$0/task)";
+    // With cgroup version 1, a guest's own cgroup has no real-time budget.
+    let script = "root=/sys/fs/cgroup/cpu/cgroup.procs; [ ! -e $root ] || echo $0 > $root; \
+                  taskset -a -c -p 0 $0 && chrt -a -r -p 1 $0 && chrt -r -p 2 $0";
     // The commands fail if one of QEMU's threads exits meanwhile.
     eventually("the guest's priority", || {
-        Command::new("sh").args(["-c", script, &pid, nice]).output().unwrap().status.success()
+        Command::new("sh").args(["-c", script, &pid]).output().unwrap().status.success()
     });
 }
 
@@ -49,17 +53,17 @@ fn a_noisy_neighbour_is_named_in_a_webhook_and_stays_in_the_charts() {
     client.import_micro();
     let timing = ["--group-wait", "0s", "--group-interval", "1s"];
     client.run(&[&["alert-route", "create", "ops", "--webhook", &hook.url], &timing[..]].concat());
-    for (vm, nice) in [("db", "-10"), ("hog", "-20")] {
+    for vm in ["hog", "db"] {
         client.run(&["launch", "micro", vm, "--cpus", "1", "--memory", "256MiB", "--zone", "far"]);
-        confine(&client, vm, nice);
+        confine(&client, vm);
+        client.sh(vm, "true");
     }
-    client.sh("hog", "true");
     run_in_background(&client, "db", STEADY_LOAD);
 
-    // The detector learns what is normal from about 130 samples.
+    // The detector learns what is normal from about 140 samples.
     let samples = || value(&client, "count_over_time(novacron_vm_cpus{vm=\"db\"}[1h])");
     let loaded = samples();
-    for count in [70.0, 140.0] {
+    for count in [75.0, 150.0] {
         eventually("enough history", || {
             std::thread::sleep(std::time::Duration::from_secs(2));
             samples() >= loaded + count
@@ -68,7 +72,7 @@ fn a_noisy_neighbour_is_named_in_a_webhook_and_stays_in_the_charts() {
     let reports = || hook.alerts("anomaly", "firing").into_iter().filter(names_the_hog).count();
     let earlier = reports();
     run_in_background(&client, "hog", FULL_LOAD);
-    eventually("the webhook", || reports() > earlier);
+    client.until(&["anomaly", "list"], "the webhook", |_| reports() > earlier);
     client.run(&["stop", "hog", "--force", "--timeout", "0s"]);
 
     let stopped = &read(&client, "/v1/system").1["time"];
