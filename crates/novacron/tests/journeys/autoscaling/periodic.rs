@@ -8,10 +8,11 @@ use serde_json::{Value, json};
 use super::load::Load;
 use crate::support::daemon::{Daemon, eventually, free_port};
 
-/// Requests per second. One member carries the low rate, and the high rate needs two.
-const LOW: u32 = 2;
-const HIGH: u32 = 12;
-const POLICY: &str = "--min 1 --max 2 --target requests=8 --interval 1s --window 4s";
+/// Requests per second. One member is enough for the low rate, and the high rate needs two. An
+/// emulated guest must sustain the high rate alone, while the second one boots beside it.
+const LOW: u32 = 1;
+const HIGH: u32 = 4;
+const POLICY: &str = "--min 1 --max 2 --target requests=2.5 --interval 1s --window 4s";
 const SHOW: [&str; 3] = ["scaling-group", "show", "web"];
 
 fn run(daemon: &Daemon, line: &str) {
