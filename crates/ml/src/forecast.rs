@@ -2,8 +2,8 @@
 //!
 //! About thirty simple predictors (recent levels, trends, seasonal profiles) each forecast the
 //! series from many past origins. For each of a few horizons, the ensemble is the weighted mean of
-//! predictors that had the lowest absolute error. It is used for a horizon only if, fitted on the
-//! earlier origins, it beats the naive and seasonal-naive baselines on the later ones.
+//! predictors that had the lowest absolute error. Fitted on the earlier origins, it is compared
+//! with the naive and seasonal-naive baselines on the later ones, which take over where it is worse.
 
 mod backtest;
 mod predictors;

@@ -14,6 +14,10 @@ const ORIGINS_MIN: usize = 9;
 const CYCLES: usize = 21;
 /// The ensemble is the mean of this many predictors, chosen with replacement.
 const MEMBERS: usize = 16;
+/// The held-out rows are divided into this many periods, at least and at most, to estimate how much
+/// their mean error varies by chance.
+const PERIODS_MIN: usize = 3;
+const PERIODS_MAX: usize = 12;
 
 /// The predictions from past origins for about one horizon, and what then happened.
 pub struct Table {
@@ -83,6 +87,23 @@ impl Table {
         0..self.origins.partition_point(|origin| origin + self.horizon + self.horizon / 4 <= first)
     }
 
+    /// The steps from the first origin of `rows` to the last.
+    fn span(&self, rows: &Range<usize>) -> usize {
+        let origins = &self.origins[rows.clone()];
+        origins.last().map_or(0, |last| last - origins[0])
+    }
+
+    /// The members for all `rows`, and as many for their latest third if that covers two cycles.
+    /// The second half follows a change of the load's pattern sooner.
+    fn ensemble(&self, rows: Range<usize>, cycle: usize) -> Vec<usize> {
+        let recent = rows.end * 2 / 3..rows.end;
+        let mut members = self.select(rows);
+        if self.span(&recent) >= 2 * cycle {
+            members.extend(self.select(recent));
+        }
+        members
+    }
+
     /// Greedy ensemble selection (Caruana et al., 2004): repeatedly adds the predictor that lowers
     /// the absolute error most. Recent rows weigh up to three times as much as the oldest.
     fn select(&self, rows: Range<usize>) -> Vec<usize> {
@@ -91,7 +112,7 @@ impl Table {
         for size in 1..=MEMBERS {
             let mut errors = vec![0.0; self.width];
             for index in rows.clone() {
-                let weight = 0.5 + index as f64 / rows.end as f64;
+                let weight = 0.5 + (index - rows.start) as f64 / rows.len() as f64;
                 let missing = self.actual[index] * size as f64 - sums[index];
                 for (error, prediction) in errors.iter_mut().zip(self.row(index)) {
                     *error += weight * (missing - prediction).abs();
@@ -107,9 +128,29 @@ impl Table {
         members
     }
 
+    fn error(&self, members: &[usize], index: usize) -> f64 {
+        (self.actual[index] - combine(members, self.row(index))).abs()
+    }
+
     fn held_out_error(&self, members: &[usize]) -> f64 {
-        let error = |index: usize| (self.actual[index] - combine(members, self.row(index))).abs();
-        self.held_out().map(error).sum::<f64>() / self.held_out().len() as f64
+        let errors = self.held_out().map(|index| self.error(members, index));
+        errors.sum::<f64>() / self.held_out().len() as f64
+    }
+
+    /// The standard error of the difference between two held-out errors, from periods that are at
+    /// least one horizon long; 0 if there are too few.
+    fn standard_error(&self, members: &[usize], others: &[usize]) -> f64 {
+        let rows = self.held_out();
+        let periods = (self.span(&rows) / self.horizon).min(PERIODS_MAX).min(rows.len());
+        if periods < PERIODS_MIN {
+            return 0.0;
+        }
+        let differences: Vec<f64> =
+            rows.map(|index| self.error(members, index) - self.error(others, index)).collect();
+        let bound = |period: usize| period * differences.len() / periods;
+        let means: Vec<f64> =
+            (0..periods).map(|it| stats::mean(&differences[bound(it)..bound(it + 1)])).collect();
+        stats::standard_deviation(&means) / ((periods - 1) as f64).sqrt()
     }
 }
 
@@ -168,7 +209,8 @@ impl Fit {
     }
 }
 
-/// Chooses for each horizon the model with the lowest held-out error, and fits it on all origins.
+/// Chooses a model for each horizon, and fits it on all origins. The baseline takes over if the
+/// ensemble's held-out error is higher by a standard error; a smaller difference is mostly chance.
 /// The result counts as the ensemble if any horizon uses it.
 pub fn choose(
     tables: &[Table],
@@ -185,7 +227,7 @@ pub fn choose(
             .map(|column| (column, table.held_out_error(&[column])))
             .min_by(|a, b| a.1.total_cmp(&b.1))
             .unwrap_or((0, 0.0));
-        let earlier = table.select(table.training());
+        let earlier = table.ensemble(table.training(), predictors.cycle);
         let error = table.held_out_error(&earlier);
         // A table stands for the steps between the previous horizon and its own.
         let steps = table.horizon - fits.last().map_or(0, |fit| fit.horizon);
@@ -195,9 +237,10 @@ pub fn choose(
         backtest.baseline = if column == 0 { Model::Naive } else { Model::SeasonalNaive };
         backtest.origins += table.held_out().len();
         // The margin keeps rounding errors from deciding a tie.
-        if error < baseline_error * 0.999 {
+        if error < (baseline_error + table.standard_error(&earlier, &[column])) * 0.999 {
             uses_ensemble = true;
-            fits.push(Fit::new(table, table.select(table.all()), &earlier, level));
+            let members = table.ensemble(table.all(), predictors.cycle);
+            fits.push(Fit::new(table, members, &earlier, level));
         } else {
             fits.push(Fit::new(table, vec![column], &[column], level));
         }
