@@ -23,6 +23,7 @@ mod lists;
 mod memory;
 mod metrics;
 mod migration;
+mod migration_estimate;
 mod network;
 mod placement;
 mod plain_qemu;

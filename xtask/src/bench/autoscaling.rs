@@ -35,6 +35,9 @@ pub fn measure(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()>
     if wanted("autoscaling-warm") {
         warm_member(report)?;
     }
+    if wanted("autoscaling-estimate") {
+        super::migration_estimate::measure(report)?;
+    }
     Ok(())
 }
 

@@ -59,7 +59,7 @@ fn cost(vms: usize, hosts: &'static [&'static str]) -> Result<(f64, f64)> {
 
 /// The number of VMs that have metrics.
 fn measured(daemon: &Daemon) -> Result<usize> {
-    let list = daemon.client()?.get("/v1/projects/default/figures")?;
+    let list = daemon.client()?.get("/v1/projects/default/vm-metrics")?;
     let items = list["items"].as_array().context("no list")?;
     Ok(items.iter().filter(|item| item["now"]["cpu"].is_number()).count())
 }
