@@ -7,7 +7,7 @@ use novacron_model::monitoring::forecast::SuppliedSeries;
 use novacron_model::{Error, Result, Time};
 
 const VALUES_MAX: usize = 100_000;
-/// The start of the year 9000, which leaves room for a forecast in RFC 3339.
+/// The start of the year 9000, which keeps the times of a forecast valid in RFC 3339.
 const SECONDS_MAX: f64 = 221_845_392_000.0;
 
 /// One sample per value, in the given order. A gap has the value NaN.

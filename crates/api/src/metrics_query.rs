@@ -37,7 +37,7 @@ pub async fn run(api: &Api, caller: &Caller, params: &QueryParams<'_>) -> ApiRes
     Ok(hide_nodes(api, caller, api.config.metrics.query(query).await?))
 }
 
-/// Tells a caller who may not list nodes that the result is partial, without naming them.
+/// Warns a caller who may not list nodes that the result is partial, without naming them.
 pub(crate) fn hide_nodes(api: &Api, caller: &Caller, mut result: QueryResult) -> QueryResult {
     let permissions = authz::caller_permissions(&api.store.snapshot(), caller);
     let sees_nodes = permissions.is_none_or(|granted| {

@@ -28,7 +28,7 @@ pub fn api() -> Option<Arc<Api>> {
     REQUEST.try_with(|(_, api)| api.clone()).ok()
 }
 
-/// Runs work in the context of a request that was already answered, such as a WebSocket.
+/// Runs work in the context of a request whose response was already sent, such as a WebSocket.
 pub fn resume<F: Future>(id: String, api: Arc<Api>, work: F) -> impl Future<Output = F::Output> {
     REQUEST.scope((id, api), work)
 }

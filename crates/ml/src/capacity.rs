@@ -18,7 +18,7 @@ pub struct Outlook {
     pub current: f64,
     /// 0 while the trend is no better than the baseline.
     pub growth_per_day: f64,
-    /// Milliseconds from the last sample until the limit is reached; `None` for not in sight.
+    /// Milliseconds from the last sample until the limit is reached; `None` if it is not.
     pub remaining: Option<i64>,
     /// The same at the 95th and the 5th percentile of the past slopes.
     pub earliest: Option<i64>,

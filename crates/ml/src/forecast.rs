@@ -3,7 +3,7 @@
 //! About thirty simple predictors (recent levels, trends, seasonal profiles) each forecast the
 //! series from many past origins. For each of a few horizons, the ensemble is the weighted mean of
 //! predictors that had the lowest absolute error. Fitted on the earlier origins, it is compared
-//! with the naive and seasonal-naive baselines on the later ones, which take over where it is worse.
+//! on the later ones with the naive and seasonal-naive baselines, which take over if it is worse.
 
 mod backtest;
 mod predictors;

@@ -27,7 +27,7 @@ export function CapacityPage() {
 
 function Outlooks({ plan }: { plan: CapacityPlan }) {
   const now = useNow()
-  const until = (time?: string | null): string => (time ? `in ${span(Date.parse(time) - now)}` : 'not in sight')
+  const until = (time?: string | null): string => (time ? `in ${span(Date.parse(time) - now)}` : 'not expected')
   return (
     <Panel>
       <p className="mb-3 text-dim">The growth of the last 14 days, extrapolated. CPU and memory count allocations; pools count used space.</p>

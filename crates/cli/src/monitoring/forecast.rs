@@ -102,7 +102,7 @@ const OUTLOOKS: &[Column<CapacityOutlook>] = &[
     }),
     Column::timed("Runs out", |it, now| match (it.runs_out, it.growth_per_day) {
         (Some(time), _) => format!("in {}", duration(time.since(now))),
-        (None, Some(_)) => "not in sight".to_owned(),
+        (None, Some(_)) => "not expected".to_owned(),
         (None, None) => "too little history".to_owned(),
     }),
     Column::timed("Earliest", |it, now| {

@@ -122,7 +122,7 @@ fn react(policy: &ScalingPolicy, situation: &Situation, readings: &Readings) -> 
     let step = matching.max_by_key(|(_, step)| (step.change > 0, step.change.unsigned_abs()));
     let step = step.map(|(position, step)| {
         let Situation { desired, serving, settling, .. } = *situation;
-        // Members that are starting already answer this load, so a step is not added to them.
+        // Members that are starting were added for this load, so a step is not added to them.
         let size = match step.change {
             ..0 => desired.saturating_add_signed(step.change),
             _ if settling => desired,

@@ -17,7 +17,7 @@ use crate::index::{self, Row, row};
 use crate::storage::storage_placement;
 use crate::{reference, task};
 
-/// Leaves room for the suffixes in the names of members and their volumes.
+/// Leaves space for the suffixes in the names of members and their volumes.
 const NAME_BYTES_MAX: usize = 28;
 
 impl Resource for ScalingGroup {

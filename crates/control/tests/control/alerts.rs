@@ -133,7 +133,7 @@ fn a_rule_has_a_limited_number_of_alerts_which_end_with_it() {
 }
 
 #[test]
-fn a_built_in_rule_tells_the_project_only_its_own_summary() {
+fn a_built_in_rule_gives_the_project_only_its_own_summary() {
     let mut world = World::single();
     let (state, now) = (world.snapshot(), world.now);
     let txn = built_in::install(&state, now, &mut || world.fresh_uid()).unwrap();

@@ -112,7 +112,7 @@ impl Anomaly {
     }
 
     /// The anomaly as a reader of only the `visible` projects sees it: the causes outside them are
-    /// reduced to one that has no name and no figures.
+    /// reduced to one that has no name and no values.
     pub fn for_tenant(mut self, visible: &[String]) -> Self {
         let mut has_hidden = false;
         self.causes.retain_mut(|cause| {

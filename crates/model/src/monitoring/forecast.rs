@@ -154,7 +154,7 @@ pub struct CapacityOutlook {
     /// Absent if the history is too short.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub growth_per_day: Option<f64>,
-    /// Absent if it is not in sight.
+    /// Absent if it is not expected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs_out: Option<Time>,
     /// The same time at the fastest and the slowest growth of the past.

@@ -1,5 +1,5 @@
-//! Runs alerting whenever this replica is the leader. On every node, it also tells the leader about
-//! the host.
+//! Runs alerting whenever this replica is the leader. On every node, it also reports the state of
+//! its host to the leader.
 
 mod certificate;
 mod hosts;

@@ -105,7 +105,7 @@ pub fn millis(duration: Duration) -> Result<i64> {
 #[derive(Debug, Clone)]
 pub struct Column {
     pub labels: Labels,
-    /// The metric name is removed from the final result. Until then, it tells series apart.
+    /// The metric name is removed from the final result. Until then, it distinguishes series.
     pub drop_name: bool,
     pub values: Vec<f64>,
 }

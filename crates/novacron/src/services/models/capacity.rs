@@ -61,7 +61,7 @@ impl MetricSource for CapacityMetrics {
         for (name, deadline) in &*self.deadlines.lock().unwrap_or_else(PoisonError::into_inner) {
             out.gauge(
                 "novacron_capacity_remaining_seconds",
-                "Forecast time until a resource runs out; absent if that is not in sight.",
+                "Forecast time until a resource runs out; absent if that is not expected.",
                 &[("resource", name.as_str())],
                 float(deadline.since(super::now())) / 1000.0,
             );

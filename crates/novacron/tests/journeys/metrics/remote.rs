@@ -1,4 +1,4 @@
-//! Remote write to Prometheus, and queries that Prometheus answers.
+//! Remote write to Prometheus, and queries that Prometheus evaluates.
 
 use std::net::TcpListener;
 use std::path::Path;

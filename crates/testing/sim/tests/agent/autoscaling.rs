@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::fixture::{Fixture, spec};
 use crate::test_cluster::{TestCluster, run_simulated};
 
-/// Answers the query `load` with a function of the time in seconds, and has no other series.
+/// Serves the query `load` from a function of the time in seconds, and has no other series.
 struct Load(fn(i64) -> f64);
 
 #[async_trait]
