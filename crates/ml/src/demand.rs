@@ -3,7 +3,7 @@
 //! A seasonal [`forecast`] supplies the shape of the load, and is refitted four times per season.
 //! Several candidates combine that shape with the latest samples; one is the naive baseline,
 //! which repeats the last value. Each is scored on its own past predictions. The best one is used,
-//! plus a margin that would have covered 95 % of its errors.
+//! plus a margin that would have covered 98 % of its errors.
 
 use std::collections::VecDeque;
 
@@ -17,9 +17,12 @@ const FITS_PER_SEASON: i64 = 4;
 /// The most errors that a candidate is scored on, and the fewest that give a margin.
 const ERRORS_MAX: usize = 1440;
 const ERRORS_MIN: usize = 20;
-const COVERAGE: f64 = 0.95;
-/// Limits the margin, as a share of the prediction, while the load is not understood.
-const MARGIN_MAX: f64 = 0.5;
+const COVERAGE: f64 = 0.98;
+/// Limits the margin, as a share of the prediction. The limit is lower while few errors are known,
+/// because those of a season that is still being learned would keep the group large.
+const MARGIN_MAX: f64 = 1.0;
+const EARLY_MARGIN_MAX: f64 = 0.5;
+const EARLY_ERRORS: usize = 288;
 
 #[derive(Clone, Copy, Debug)]
 enum Method {
@@ -228,7 +231,8 @@ impl Candidate {
         let mut errors: Vec<f64> = self.errors.iter().copied().collect();
         let rank = ((errors.len() - 1) as f64 * COVERAGE) as usize;
         let (_, error, _) = errors.select_nth_unstable_by(rank, f64::total_cmp);
-        (*error * prediction.sqrt()).clamp(0.0, MARGIN_MAX * prediction)
+        let limit = if self.errors.len() < EARLY_ERRORS { EARLY_MARGIN_MAX } else { MARGIN_MAX };
+        (*error * prediction.sqrt()).clamp(0.0, limit * prediction)
     }
 }
 
