@@ -1,4 +1,4 @@
-//! Models for anomaly detection and forecasting.
+//! Models for anomaly detection, forecasting, storage tiering and prefetching.
 //!
 //! Every model is a deterministic function of its input: this crate has no clock and no I/O.
 //! Times are Unix milliseconds.
@@ -17,9 +17,12 @@ pub mod cause;
 pub mod correction;
 pub mod demand;
 pub mod forecast;
+pub mod heat;
+pub mod prefetch;
 mod series;
 mod stats;
 pub mod synthetic;
+pub mod tiering;
 pub mod workload;
 
 pub use series::{Sample, typical_step};
