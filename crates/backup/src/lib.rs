@@ -55,7 +55,7 @@ pub use error::{Error, Result};
 pub use key::Key;
 pub use manifest::{AttachmentInfo, DiskInfo, Listing, Manifest, Statistics};
 pub use prune::{PruneOptions, PruneReport};
-pub use reader::DiskReader;
+pub use reader::{DiskReader, PrefetchingReader};
 pub use repository::{Namespace, Repository};
 pub use storage::{Location, S3Location};
 pub use sync::SyncReport;

@@ -1,5 +1,7 @@
 //! Random access to a disk in a backup, with a bounded cache and read-ahead.
 
+mod prefetch;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
@@ -16,6 +18,8 @@ use crate::chunk::{CHUNK_SIZE, ChunkId};
 use crate::fetch::{ChunkReader, Form};
 use crate::manifest::{ChunkMap, StoredBackup};
 use crate::{BlockSource, Error, Namespace, Result};
+
+pub use prefetch::PrefetchingReader;
 
 /// The unit of caching, in bytes.
 const BLOCK_SIZE: u64 = 4 * CHUNK_SIZE;
@@ -109,6 +113,22 @@ impl DiskReader {
         cell.get_or_try_init(load).await.cloned()
     }
 
+    /// Reads a range within the disk through the cache.
+    async fn read_cached(&self, range: Range<u64>) -> Result<Bytes> {
+        let (offset, length) = (range.start, (range.end - range.start) as usize);
+        let blocks = offset / BLOCK_SIZE..range.end.div_ceil(BLOCK_SIZE);
+        let mut loaded = stream::iter(blocks)
+            .map(|block| async move { (block, self.load_block(block, &self.cell(block).0).await) })
+            .buffered(READ_AHEAD_BLOCKS as usize);
+        let mut data = Vec::with_capacity(length);
+        while let Some((block, content)) = loaded.next().await {
+            let start = block * BLOCK_SIZE;
+            let from = offset.saturating_sub(start) as usize;
+            data.extend_from_slice(&content?[from..(range.end - start).min(BLOCK_SIZE) as usize]);
+        }
+        Ok(data.into())
+    }
+
     fn start_read_ahead(&self, first: u64) {
         for block in first..(first + READ_AHEAD_BLOCKS).min(self.0.size.div_ceil(BLOCK_SIZE)) {
             let Ok(permit) = self.0.read_ahead.clone().try_acquire_owned() else { return };
@@ -136,16 +156,7 @@ impl BlockSource for DiskReader {
         if self.0.last_end.swap(range.end, Ordering::Relaxed) == offset {
             self.start_read_ahead(blocks.end);
         }
-        let mut loaded = stream::iter(blocks)
-            .map(|block| async move { (block, self.load_block(block, &self.cell(block).0).await) })
-            .buffered(READ_AHEAD_BLOCKS as usize);
-        let mut data = Vec::with_capacity(length);
-        while let Some((block, content)) = loaded.next().await {
-            let start = block * BLOCK_SIZE;
-            let from = offset.saturating_sub(start) as usize;
-            data.extend_from_slice(&content?[from..(range.end - start).min(BLOCK_SIZE) as usize]);
-        }
-        Ok(data.into())
+        self.read_cached(range).await
     }
 
     async fn allocated(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {

@@ -5,5 +5,6 @@ mod damage;
 mod failures;
 mod fixtures;
 mod nbd;
+mod prefetching;
 mod pruning;
 mod repositories;

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::serve;
-use crate::{BlockSource, DiskReader, Error, Location, Repository, Result};
+use crate::{BlockSource, Error, Location, PrefetchingReader, Repository, Result};
 
 /// How long a read waits for a repository that is down before the guest gets an I/O error.
 const OUTAGE_MAX: Duration = Duration::from_mins(2);
@@ -36,11 +36,11 @@ impl DiskServerConfig {
     pub async fn open(&self) -> Result<Arc<dyn BlockSource>> {
         let repository = Repository::open(&self.location).await?;
         let namespace = repository.namespace(&self.key.parse()?).await?;
-        Ok(Arc::new(Retrying(namespace.open_disk(&self.backup, &self.disk).await?)))
+        Ok(Arc::new(Retrying(namespace.open_disk_for_guest(&self.backup, &self.disk).await?)))
     }
 }
 
-struct Retrying(DiskReader);
+struct Retrying(PrefetchingReader);
 
 #[async_trait]
 impl BlockSource for Retrying {
