@@ -12,7 +12,7 @@ const PAGES = [
   '/p/default', '/p/default/vms', VM, ...TABS, '/p/default/vms/nobody', '/p/default/launch', '/p/default/volumes', '/p/default/images',
   '/p/default/topology', '/p/default/security-groups', '/p/default/floating-ips', '/address-pools',
   '/p/default/networks', '/p/default/groups', '/p/default/tasks', '/p/default/events', '/nodes', '/nodes/n1', '/nodes/n1/vms',
-  '/nodes/n1/hardware', '/nodes/n1/without', '/nodes/n1/logs', '/nodes/n1/spec', '/cluster', '/placement', '/pools',
+  '/nodes/n1/hardware', '/nodes/n1/without', '/nodes/n1/logs', '/nodes/n1/spec', '/cluster', '/placement', '/pools', '/tiering',
   ...['backups', 'backup-policies', 'dr-plans', 'repositories', 'backup-keys'].map((list) => `/p/default/${list}`), `${VM}/backups`,
   '/p/default/load-balancers',
   ...['dashboards/cluster', 'dashboards/vm', 'saved-dashboards', 'explore', 'alerts', 'alert-rules', 'alert-routes', 'silences'].map((list) => `/p/default/${list}`),

@@ -17,6 +17,7 @@ export type KindName =
   | 'repository' | 'backup' | 'backup-key' | 'backup-job' | 'backup-policy' | 'boot-test' | 'dr-plan'
   | 'alert' | 'alert-rule' | 'alert-route' | 'silence' | 'dashboard'
   | 'model'
+  | 'tiering-policy'
   | 'template' | 'scaling-group'
   | 'organization' | 'role' | 'grant' | 'quota' | 'provider' | 'profile' | 'device-class'
 
@@ -102,6 +103,9 @@ export type BootTest = Obj<Sent<S['BootTestSpec']>, Sent<S['BootTestStatus']>>
 export type DrPlan = Obj<Sent<S['DrPlanSpec']>, Sent<S['DrPlanStatus']>>
 
 export type Template = Obj<Sent<S['TemplateSpec']>, Sent<S['TemplateStatus']>>
+export type TieringPolicy = Obj<Sent<S['TieringPolicySpec']>, Sent<S['TieringPolicyStatus']>>
+export type TieringReport = Sent<S['TieringReport']>
+export type VolumeHeat = Sent<S['VolumeHeat']>
 export type ScalingGroup = Obj<Sent<S['ScalingGroupSpec']>, Sent<S['ScalingGroupStatus']>>
 export type ScalingSimulation = S['ScalingSimulation']
 export type ImportPlan = S['ImportPlan']
@@ -183,6 +187,7 @@ export interface Kinds {
   'dr-plan': DrPlan
   template: Template
   'scaling-group': ScalingGroup
+  'tiering-policy': TieringPolicy
   group: Group
   task: Task
   alert: Alert

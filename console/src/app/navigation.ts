@@ -56,7 +56,10 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
     group(
       'Storage',
       single(HardDrive, { to: `${base}/volumes`, label: 'Volumes', key: 'd', keywords: 'disks' }),
-      single(Database, { to: '/pools', label: 'Pools', key: 'p', system: true, keywords: 'nfs datastores' }),
+      tabs('Pools and tiering', Database, [
+        { to: '/pools', label: 'Pools', key: 'p', system: true, keywords: 'nfs datastores' },
+        { to: '/tiering', label: 'Tiering', system: true, keywords: 'heat hot cold archive moves' },
+      ]),
       tabs('Backups', Archive, [
         { to: `${base}/backups`, label: 'Backups', keywords: 'restore boot test' },
         { to: `${base}/backup-policies`, label: 'Backup policies', keywords: 'schedule retention replication' },

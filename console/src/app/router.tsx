@@ -138,6 +138,7 @@ const routes = root.addChildren([
     systemPage('/address-pools', lazyRouteComponent(() => import('../pages/networks/AddressPoolsPage'), 'AddressPoolsPage')),
     systemPage('/pools', lazyRouteComponent(() => import('../pages/pools/PoolsPage'), 'PoolsPage')),
     systemPage('/profiles', lazyRouteComponent(() => import('../pages/profiles/ProfilesPage'), 'ProfilesPage')),
+    systemPage('/tiering', lazyRouteComponent(() => import('../pages/tiering/TieringPage'), 'TieringPage')),
     systemPage('/device-classes', lazyRouteComponent(() => import('../pages/devices/DeviceClassesPage'), 'DeviceClassesPage')),
     systemPage('/history', history),
     systemPage('/history/$tab', history),

@@ -40,6 +40,8 @@ const STYLES: Record<string, StateStyle> = {
   warning: { tone: 'warn', shape: 'alert' },
   error: { tone: 'bad', shape: 'alert' },
   scheduled: { tone: 'ok', shape: 'clock' },
+  planned: { tone: 'idle', shape: 'clock' },
+  skipped: { tone: 'idle', shape: 'cross' },
   overdue: { tone: 'warn', shape: 'alert' },
   damaged: { tone: 'bad', shape: 'alert' },
   restoring: { tone: 'busy', shape: 'spin' },

@@ -23,6 +23,7 @@ import { CreateVolume } from './CreateVolume'
 import { ChangeButton } from './ChangeVolume'
 import { ExportVolumeButton } from '../exports/ExportVolume'
 import { snapshotCounts } from './snapshots'
+import { TieringButton } from '../tiering/VolumeTiering'
 
 const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
   {
@@ -51,7 +52,7 @@ const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
   },
   { id: 'node', title: 'Node', width: '6rem', choice: 'hidden', cell: (volume) => volume.status.location?.node ?? <Dash /> },
   ageColumn(),
-  { id: 'actions', title: '', width: '11.75rem', narrow: true, right: true, cell: (volume) => <Actions volume={volume} /> },
+  { id: 'actions', title: '', width: '13.5rem', narrow: true, right: true, cell: (volume) => <Actions volume={volume} /> },
 ]
 
 function AttachedTo({ volume }: { volume: Volume }) {
@@ -81,13 +82,14 @@ function Actions({ volume }: { volume: Volume }) {
           <Unlink size={14} aria-hidden="true" />
         </button>
       ) : (
-        <button type="button" className={button} aria-label={`Attach ${name}`} title="Attach" disabled={volume.status.state !== 'ready'} onClick={() => setAttaching(true)}>
+        <button type="button" className={button} aria-label={`Attach ${name}`} title="Attach" disabled={!['ready', 'archived'].includes(volume.status.state)} onClick={() => setAttaching(true)}>
           <Link2 size={14} aria-hidden="true" />
         </button>
       )}
       <CloneButton volume={volume} />
       <ChangeButton volume={volume} />
       <ExportVolumeButton volume={volume} />
+      <TieringButton volume={volume} />
       <RowRename target={refOf('volume', volume)} />
       <RowDelete target={refOf('volume', volume)} />
       {attaching && <AttachDialog volume={volume} onClose={() => setAttaching(false)} />}

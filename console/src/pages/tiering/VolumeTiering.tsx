@@ -1,0 +1,56 @@
+// A volume's heat, and the form that archives or recalls it.
+import { useQuery } from '@tanstack/react-query'
+import { Flame } from 'lucide-react'
+import { useState } from 'react'
+import { request } from '../../api/client'
+import { objectPath } from '../../api/kinds'
+import type { Volume, VolumeHeat } from '../../api/types'
+import { inProject } from '../../components/command'
+import { CommandLine } from '../../components/Copy'
+import { SelectField } from '../../components/Field'
+import { errorAt, FormDialog } from '../../components/FormDialog'
+import { Loaded } from '../../components/Page'
+import { choices, useNames } from '../backups/parts'
+import { projectOf, startVerb } from '../backups/requests'
+import { HeatMap } from './HeatMap'
+
+export function TieringButton({ volume }: { volume: Volume }) {
+  const [open, setOpen] = useState(false)
+  return (
+    <>
+      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Heat and archive of ${volume.meta.name}`} title="Heat and archive" onClick={() => setOpen(true)}>
+        <Flame size={14} aria-hidden="true" />
+      </button>
+      {open && <TieringDialog volume={volume} onClose={() => setOpen(false)} />}
+    </>
+  )
+}
+
+function TieringDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
+  const [{ name, uid }, project] = [volume.meta, projectOf(volume)]
+  const heat = useQuery({
+    queryKey: ['volume-heat', uid],
+    queryFn: ({ signal }) => request<VolumeHeat>('GET', `${objectPath('volume', project, name)}/heat`, { signal }),
+  })
+  const repositories = useNames('repository')
+  const [repository, setRepository] = useState('')
+  const isArchived = volume.status.state === 'archived'
+  const submit = () => (isArchived ? startVerb('volume', volume, 'recall') : startVerb('volume', volume, 'archive', { repository }))
+  const command = isArchived ? `recall ${name}` : `archive ${name} --repository ${repository || 'NAME'}`
+  return (
+    <FormDialog title={`Heat and archive of ${name}`} submit={isArchived ? 'Recall' : 'Archive'} onSubmit={submit} onClose={onClose} disabled={!isArchived && !repository}>
+      {(problem) => (
+        <>
+          <Loaded query={heat} rows={1}>{(row) => <HeatMap rows={[row]} />}</Loaded>
+          {isArchived ? <p>The volume is {volume.status.reason}. Attaching it or starting its VM also recalls it.</p> : (
+            <SelectField
+              label="Archive to" value={repository} options={choices(repositories, 'Choose a repository')} error={errorAt(problem, 'repository')}
+              hint="Frees its space in the pool. The volume must be detached, or its VM stopped." onChange={(event) => setRepository(event.target.value)}
+            />
+          )}
+          <CommandLine text={inProject(`novacron volume ${command}`, project)} />
+        </>
+      )}
+    </FormDialog>
+  )
+}

@@ -1,0 +1,75 @@
+// Converts between a tiering policy and the text of its form.
+import { Problem } from '../../api/client'
+import type { TieringPolicy } from '../../api/types'
+import { shellQuote } from '../../components/command'
+import { bytesFlag } from '../../components/format'
+import { quantityField } from '../../components/quantityField'
+
+export type PolicyForm = ReturnType<typeof policyForm>
+
+function duration(seconds: number): string {
+  const units: [number, string][] = [[86_400, 'd'], [3600, 'h'], [60, 'm']]
+  const [factor, unit] = units.find(([length]) => seconds > 0 && seconds % length === 0) ?? [1, 's']
+  return `${seconds / factor}${unit}`
+}
+
+const items = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
+
+export function policyForm(policy?: TieringPolicy) {
+  const spec = policy?.spec
+  return {
+    name: policy?.meta.name ?? '',
+    apply: spec?.apply ?? false,
+    selector: Object.entries(spec?.selector ?? {}).map(([key, value]) => `${key}=${value}`).join(', '),
+    pins: spec?.pins.map(({ tier, label, value }) => `${tier}:${label}=${value}`).join(', ') ?? '',
+    windows: spec?.windows.map(({ from, to }) => `${from}-${to}`).join(', ') ?? '',
+    time_zone: spec?.time_zone ?? '',
+    low_watermark: String(spec?.low_watermark ?? ''),
+    high_watermark: String(spec?.high_watermark ?? ''),
+    hot_capacity: spec?.hot_capacity ? bytesFlag(spec.hot_capacity) : '',
+    daily_budget: spec ? bytesFlag(spec.daily_budget) : '',
+    min_stay: spec ? duration(spec.min_stay) : '',
+    idle_after: spec ? duration(spec.idle_after) : '',
+    archive_to: spec?.archive_to ?? '',
+    archive_after: spec ? duration(spec.archive_after) : '',
+  }
+}
+
+/** Returns the groups of each item of a list field. */
+function matches(field: string, text: string, pattern: RegExp, example: string): string[][] {
+  return items(text).map((item) => {
+    const found = pattern.exec(item)
+    if (!found) throw new Problem({ status: 0, code: 'invalid', message: `write values such as ${example}`, field: `spec.${field}` })
+    return found.slice(1)
+  })
+}
+
+/** The spec of a new policy, or with `old` a merge patch. An empty field takes its default. */
+export function policySpec(form: PolicyForm, old?: TieringPolicy): Record<string, unknown> {
+  const removed = Object.keys(old?.spec.selector ?? {}).map((key) => [key, null])
+  const percent = (field: 'low_watermark' | 'high_watermark') => matches(field, form[field], /^(\d+)$/, '80').map(([digits]) => Number(digits))[0]
+  const spec = {
+    apply: form.apply,
+    selector: Object.fromEntries([...removed, ...matches('selector', form.selector, /^([^=]+)=(.*)$/, 'class=general')]) as object,
+    pins: matches('pins', form.pins, /^(hot|warm|cold):([^=]+)=(.*)$/, 'hot:app=db').map(([tier, label, value]) => ({ tier, label, value })),
+    windows: matches('windows', form.windows, /^(\d\d:\d\d)-(\d\d:\d\d)$/, '22:00-06:00').map(([from, to]) => ({ from, to })),
+    time_zone: form.time_zone.trim() || undefined,
+    low_watermark: percent('low_watermark'),
+    high_watermark: percent('high_watermark'),
+    hot_capacity: quantityField('spec.hot_capacity', form.hot_capacity, 'storage'),
+    daily_budget: quantityField('spec.daily_budget', form.daily_budget, 'storage'),
+    min_stay: quantityField('spec.min_stay', form.min_stay, 'duration'),
+    idle_after: quantityField('spec.idle_after', form.idle_after, 'duration'),
+    archive_to: form.archive_to || undefined,
+    archive_after: quantityField('spec.archive_after', form.archive_after, 'duration'),
+  }
+  return old ? Object.fromEntries(Object.entries(spec).map(([key, value]) => [key, value ?? null])) : spec
+}
+
+export function policyCommand({ name, apply, selector, pins, windows, ...single }: PolicyForm): string {
+  const flags = (flag: string, values: string[]): string[] => values.map((value) => `--${flag} ${shellQuote(value)}`)
+  return [
+    'novacron tiering policy create', name ? shellQuote(name) : 'NAME', ...flags('label', items(selector)), ...flags('pin', items(pins)), ...flags('window', items(windows)),
+    ...Object.entries(single).flatMap(([key, value]) => flags(key.replace('_', '-'), value ? [value] : [])), ...(apply ? ['--apply'] : []),
+  ].join(' ')
+}
