@@ -15,6 +15,7 @@ const PREREQUISITES: &[(&str, &[&str], (&str, &str))] = &[
     ("boot-test", &["create"], ("vm", "create")),
     ("dr-plan", &["test", "failover"], ("vm", "create")),
     ("backup-policy", &["create", "update"], ("backup", "delete")),
+    ("volume", &["archive"], ("backup", "create")),
     // Alerts show the labels and values of the project's series.
     ("alert-rule", &["create", "update"], ("vm", "read")),
 ];

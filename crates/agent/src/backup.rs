@@ -2,6 +2,7 @@
 //!
 //! Keys and credentials are decrypted for one piece of work and dropped with it.
 
+pub(crate) mod archive;
 mod bitmaps;
 mod boot_test;
 mod create;

@@ -17,6 +17,7 @@ pub mod forecast;
 mod queries;
 pub mod recommend;
 pub mod supplied;
+pub mod tiering;
 pub mod training;
 pub mod usage;
 

@@ -9,7 +9,7 @@ use novacron_ml::{DAY, MINUTE, Sample, correction};
 use novacron_model::monitoring::anomaly::ResourceMetric;
 use novacron_model::monitoring::forecast::HeldOutError;
 use novacron_model::monitoring::learned_model::{
-    ANOMALY, CAPACITY, DurationCorrection, LOAD, MigrationSample, Training,
+    ANOMALY, CAPACITY, DurationCorrection, HEAT, LOAD, MigrationSample, Training,
 };
 use novacron_model::monitoring::query::MetricsQuery;
 use novacron_model::{Error, Node, Result, Time};
@@ -46,6 +46,7 @@ pub async fn train(
             let texts = ["mean absolute error of the expected CPU use", "moving average"];
             on_cpu_use(metrics, state, now, score_expectation, texts).await
         }
+        HEAT => crate::tiering::train(metrics, state, now).await,
         CAPACITY => on_capacity(metrics, state, now).await,
         _ => Err(Error::unsupported(format!("this version cannot train model \"{name}\""))),
     }

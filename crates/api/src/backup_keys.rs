@@ -77,7 +77,8 @@ pub async fn ensure_default_for_policy(
     generate_default(api, caller, project, draft.spec.key.as_str()).await
 }
 
-async fn generate_default(
+/// Generates the project's default key if `name` is that key and it does not exist.
+pub async fn generate_default(
     api: &Api,
     caller: &Caller,
     project: Option<&str>,

@@ -19,6 +19,7 @@ mod placement;
 mod predictions;
 mod query;
 mod subscription;
+mod tiering;
 mod traces;
 mod traffic;
 mod types;

@@ -16,6 +16,7 @@ mod predictions;
 mod rest;
 pub(crate) mod schemas;
 mod sessions;
+mod tiering;
 mod traces;
 mod traffic;
 
@@ -36,6 +37,7 @@ pub fn document() -> Value {
     placement::add(&mut all);
     network_check::add(&mut all);
     predictions::add(&mut all);
+    tiering::add(&mut all);
     autoscaling::add(&mut all);
     import::add(&mut all);
     rest::add(&mut all);

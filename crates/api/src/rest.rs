@@ -18,6 +18,7 @@ pub mod predictions;
 pub mod sessions;
 pub mod streams;
 pub mod system;
+pub mod tiering;
 pub mod traces;
 pub(crate) mod traffic;
 pub mod uploads;
@@ -122,6 +123,8 @@ fn resource_metrics() -> Router<Arc<Api>> {
         .route("/v1/anomalies/detect", post(predictions::post_detection))
         .route("/v1/forecasts", post(predictions::post_forecast))
         .route("/v1/cluster/capacity-plan", get(predictions::get_capacity))
+        .route("/v1/cluster/tiering-plan", get(tiering::get_plan))
+        .route("/v1/projects/{project}/volumes/{name}/heat", get(tiering::get_heat))
         .route("/v1/projects/{project}/recommendations", get(predictions::get_recommendations))
         .route("/v1/node-metrics", get(metrics::nodes))
         .route("/v1/projects/{project}/load-balancers/{name}/traffic", get(traffic::show))

@@ -125,6 +125,7 @@ pub async fn serve(
         attempts: Attempts::default(),
         limiter: Limiter::default(),
         denials: Denials::default(),
+        io_history: novacron_analytics::tiering::HistoryCache::default(),
         history,
         authority: tls.authority,
         base_url: base_url.clone(),

@@ -25,6 +25,7 @@ pub struct Api {
     pub attempts: Attempts,
     pub limiter: Limiter,
     pub denials: Denials,
+    pub io_history: novacron_analytics::tiering::HistoryCache,
     pub history: Arc<dyn History>,
     /// The server's own CA, if TLS is served with it.
     pub authority: Option<Authority>,

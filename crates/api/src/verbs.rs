@@ -4,12 +4,14 @@ use novacron_control::backup::{dr_plan, policy, restore};
 use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::vm;
 use novacron_control::identity::user;
+use novacron_control::storage::archive;
 use novacron_control::{Admitted, Request, rename, task};
 use novacron_model::AlertRoute;
 use novacron_model::backup::dr_plan::{DrMode, DrRequest};
 use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest};
 use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{DrainRequest, RenameRequest, StopRequest};
+use novacron_model::storage::archive::ArchiveRequest;
 use novacron_model::tenancy::project;
 use novacron_model::{
     Backup, BackupKey, BackupPolicy, DrPlan, Error, Kind, KindId, Member, Name, Node, Object, Task,
@@ -46,6 +48,10 @@ pub async fn perform(
     }
     if let VerbCommand::ExportBackupKey = &command {
         return crate::backup_keys::export(api, caller, target).await;
+    }
+    if let VerbCommand::ArchiveVolume(body) = &command {
+        crate::backup_keys::generate_default(api, caller, target.project, body.key.as_str())
+            .await?;
     }
     // Tasks are project-scoped, even those for cluster-scoped objects.
     let task_project =
@@ -95,6 +101,8 @@ enum VerbCommand {
     /// Its response holds a secret.
     ExportBackupKey,
     RunBackupPolicy,
+    ArchiveVolume(ArchiveRequest),
+    RecallVolume,
     RunDrPlan(DrMode, DrRequest),
     UnlockUser,
     TrainModel,
@@ -147,6 +155,10 @@ impl VerbCommand {
             (novacron_model::Volume::KIND, "move") => Ok(Self::MoveVolume(body::strict(body)?)),
             (Backup::KIND, "restore") => Ok(Self::RestoreBackup(body::strict(body)?)),
             (Backup::KIND, "attach") => Ok(Self::AttachBackup(body::strict(body)?)),
+            (novacron_model::Volume::KIND, "archive") => {
+                Ok(Self::ArchiveVolume(body::strict(body)?))
+            }
+            (novacron_model::Volume::KIND, "recall") => Ok(Self::RecallVolume),
             (BackupKey::KIND, "export") => Ok(Self::ExportBackupKey),
             (BackupPolicy::KIND, "run") => Ok(Self::RunBackupPolicy),
             (DrPlan::KIND, "test") => Ok(Self::RunDrPlan(DrMode::Test, body::strict(body)?)),
@@ -205,6 +217,12 @@ impl VerbCommand {
             Self::AttachBackup(body) => {
                 let backup = object::expect::<Backup>(request.state, scope, name)?;
                 Ok(restore::attach(request, &backup, body)?)
+            }
+            Self::ArchiveVolume(body) => {
+                Ok(archive::start(request, &object::expect(request.state, scope, name)?, body)?)
+            }
+            Self::RecallVolume => {
+                Ok(archive::recall(request, &object::expect(request.state, scope, name)?)?)
             }
             Self::RunBackupPolicy => {
                 let found = object::expect::<BackupPolicy>(request.state, scope, name)?;

@@ -4,7 +4,7 @@ mod attach;
 mod boot_test;
 pub mod dr;
 mod job;
-mod key;
+pub(crate) mod key;
 mod policy;
 pub mod repository;
 mod restore;
@@ -191,7 +191,7 @@ fn timestamped(stem: &str) -> String {
     format!("{stem}-{date}-{time}-{}", &uuid::Uuid::new_v4().simple().to_string()[..4])
 }
 
-async fn choose_repository(session: &Session, given: Option<String>) -> Result<String> {
+pub(crate) async fn choose_repository(session: &Session, given: Option<String>) -> Result<String> {
     if let Some(name) = given {
         return Ok(name);
     }

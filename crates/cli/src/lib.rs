@@ -140,6 +140,9 @@ pub enum Command {
     /// Manage storage pools for volumes and images
     #[command(subcommand)]
     Pool(StandardCommand<novacron_model::Pool>),
+    /// Move volumes between fast and slow pools by their predicted I/O
+    #[command(subcommand)]
+    Tiering(storage::tiering::TieringCommand),
     /// Manage nodes: capacity, metrics, maintenance and fencing
     #[command(subcommand)]
     Node(cluster::node::NodeCommand),
@@ -288,6 +291,7 @@ async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
         Command::Repository(command) => backup::repository::run(&session, command).await,
         Command::Dr(command) => backup::dr::run(&session, command).await,
         Command::Pool(command) => command.run(&session).await,
+        Command::Tiering(command) => storage::tiering::run(&session, command).await,
         Command::Node(command) => cluster::node::run(&session.for_cluster_scope(), command).await,
         Command::WhatIf(what) => compute::what_if::run(&session, what).await,
         Command::Cluster(command) => cluster::run(&session.for_cluster_scope(), command).await,

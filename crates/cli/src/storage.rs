@@ -3,5 +3,6 @@
 pub mod image;
 pub mod pool;
 pub mod snapshot;
+pub mod tiering;
 pub mod volume;
 mod volume_move;

@@ -156,6 +156,7 @@ fn check_source<'a>(
     require_unchanged(txn, Some(project.uid), vm);
     require_no_running_backup(state, txn, vm)?;
     restore::check_disks(state, project, vm, restore::check_not_being_written)?;
+    restore::check_disks(state, project, vm, crate::storage::archive::check_present)?;
     Ok(node)
 }
 

@@ -54,6 +54,7 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::JoinToken => V::visit::<model::JoinToken>(),
         KindId::Model => V::visit::<model::Model>(),
         KindId::Pool => V::visit::<model::Pool>(),
+        KindId::TieringPolicy => V::visit::<model::TieringPolicy>(),
         KindId::Profile => V::visit::<model::Profile>(),
         KindId::DeviceClass => V::visit::<model::DeviceClass>(),
         KindId::Token => V::visit::<model::Token>(),

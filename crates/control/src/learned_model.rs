@@ -8,7 +8,7 @@
 
 use novacron_model::compute::vm::MigrationStats;
 use novacron_model::monitoring::learned_model::{
-    ANOMALY, CAPACITY, LOAD, MIGRATION, MIGRATION_KEEP, MIGRATION_STREAM, MigrationSample,
+    ANOMALY, CAPACITY, HEAT, LOAD, MIGRATION, MIGRATION_KEEP, MIGRATION_STREAM, MigrationSample,
     ModelSpec, ModelStatus, Training, TrainingAttempt,
 };
 use novacron_model::request::Draft;
@@ -30,8 +30,8 @@ use crate::task::{self, Verdict};
 const FEATURE: &str = "a learned model";
 const DAY: Seconds = Seconds(86_400);
 /// The models and their default training intervals.
-const MODELS: [(&str, Seconds); 4] =
-    [(ANOMALY, DAY), (CAPACITY, DAY), (LOAD, DAY), (MIGRATION, Seconds(600))];
+const MODELS: [(&str, Seconds); 5] =
+    [(ANOMALY, DAY), (CAPACITY, DAY), (LOAD, DAY), (MIGRATION, Seconds(600)), (HEAT, DAY)];
 /// The uid of the first model; the others follow.
 const FIRST_UID: u128 = 0x0000_0000_0000_7000_8000_6d6f_6465_0000;
 

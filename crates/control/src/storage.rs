@@ -1,11 +1,14 @@
 //! Storage pools, volumes, images and snapshots.
 
+pub mod archive;
 pub mod catalogue;
 pub mod image;
+pub(crate) mod image_prefetch;
 pub mod pending_image;
 pub mod pool;
 pub mod snapshot;
 pub(crate) mod storage_placement;
+pub mod tiering;
 pub(crate) mod unused_volume;
 pub(crate) mod vm_image;
 pub mod volume;

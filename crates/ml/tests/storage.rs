@@ -112,11 +112,14 @@ fn no_plan_overfills_a_store_or_exceeds_its_budget() {
         .collect();
         let moves = plan(&stores, &reach, &volumes, Budget { bytes: 150 * MIB, moves: 6 });
         for Move { volume, to, .. } in &moves {
-            let moved = volumes[*volume];
-            stores[*to].below_high -= moved.bytes.cast_signed();
-            stores[moved.store].below_high += moved.bytes.cast_signed();
+            let subject = volumes[*volume];
+            stores[*to].below_high -= subject.bytes.cast_signed();
+            stores[subject.store].below_high += subject.bytes.cast_signed();
             assert!(stores[*to].below_high >= 0, "seed {seed}");
-            assert!(moved.rule != Rule::Fixed && reach[moved.reach].contains(to), "seed {seed}");
+            assert!(
+                subject.rule != Rule::Fixed && reach[subject.reach].contains(to),
+                "seed {seed}"
+            );
             assert_eq!(moves.iter().filter(|step| step.volume == *volume).count(), 1);
         }
         let bytes: u64 = moves.iter().map(|step| volumes[step.volume].bytes).sum();

@@ -76,6 +76,7 @@ pub use secret::{DataKey, Secret};
 pub use storage::image::Image;
 pub use storage::pool::Pool;
 pub use storage::snapshot::Snapshot;
+pub use storage::tiering::TieringPolicy;
 pub use storage::volume::Volume;
 pub use task::Task;
 pub use tenancy::organization::Organization;

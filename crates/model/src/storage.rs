@@ -1,10 +1,12 @@
 //! Storage pools, volumes, images and snapshots.
 
+pub mod archive;
 pub mod catalogue;
 pub mod checksum;
 pub mod disk_source;
 pub mod image;
 pub mod pool;
 pub mod snapshot;
+pub mod tiering;
 pub mod volume;
 pub mod volume_move;

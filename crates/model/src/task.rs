@@ -110,6 +110,10 @@ pub enum Action {
     Failover,
     /// Moves a volume to another pool.
     Move,
+    /// Moves a volume to a backup repository.
+    Archive,
+    /// Moves an archived volume back to its pool.
+    Recall,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]

@@ -17,7 +17,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("VM lifecycle", "start stop restart reset pause resume migrate"),
     ("Guest access", "console screen exec ssh file"),
     ("Auto-scaling", "template scaling-group"),
-    ("Storage", "volume image snapshot pool"),
+    ("Storage", "volume image snapshot pool tiering"),
     ("Backup", "backup repository dr"),
     ("Network", "network security-group floating-ip address-pool port lb"),
     ("Cluster and scheduling", "cluster node group profile device-class explain what-if state"),

@@ -11,6 +11,7 @@ mod models;
 mod removal;
 mod state_backup;
 mod store;
+mod tiering;
 mod trace_export;
 
 use std::sync::Arc;
@@ -54,6 +55,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::AgentsStarted, history::backfill_service),
     (Stage::AgentsStarted, alerts::service),
     (Stage::AgentsStarted, models::service),
+    (Stage::AgentsStarted, tiering::service),
     (Stage::AgentsStarted, state_backup::service),
     (Stage::AgentsStarted, load_balancers::register),
     (Stage::AgentsStarted, backup_metrics::register),

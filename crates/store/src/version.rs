@@ -21,6 +21,8 @@ pub const RENAME: u32 = 4;
 pub const MANAGED_NETWORKS: u32 = 4;
 /// Added learned models, anomalies, and rebalancing on measured load and on a budget.
 pub const LEARNED_MODELS: u32 = 4;
+/// Added tiering policies, archived volumes and the prefetching of images.
+pub const TIERING: u32 = 4;
 /// Added performance profiles.
 pub const PROFILES: u32 = 4;
 /// Added alerts, their rules, routes and silences, and saved dashboards.

@@ -1,5 +1,5 @@
 // The use and cost of each tier, and each policy's heat map, planned moves and recorded moves.
-import { useQuery } from '@tanstack/react-query'
+import { keepPreviousData, useQuery } from '@tanstack/react-query'
 import { request } from '../../api/client'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
@@ -23,10 +23,10 @@ const signed = (gain?: number | null): string => (typeof gain === 'number' ? gai
 export function TieringPage() {
   const policies = useList('tiering-policy', '').data?.items ?? []
   const versions = policies.map(({ meta, status }) => `${meta.revision}/${status.moves.filter((move) => move.finished).length}`)
-  const query = useQuery({
+  const query = useQuery<TieringReport>({
     queryKey: ['tiering-plan', versions],
     queryFn: ({ signal }) => request<TieringReport>('GET', '/v1/cluster/tiering-plan', { signal }),
-    placeholderData: (previous: TieringReport | undefined) => previous,
+    placeholderData: keepPreviousData,
     refetchInterval: REFRESH_MS,
   })
   const create = <DialogButton label="Create a policy" className="btn btn-primary">{(close) => <PolicyDialog onClose={close} />}</DialogButton>

@@ -173,6 +173,7 @@ impl JobRun<'_> {
             self.result.damaged_backups.extend(damaged);
             all.extend(listing.backups.into_iter().map(|manifest| (manifest, key, namespace)));
         }
+        all.retain(|(manifest, ..)| !super::archive::is_archive(manifest));
         all.sort_by(|a, b| a.0.id.cmp(&b.0.id));
         let (mut found, mut bytes) = (Vec::new(), 0);
         for (manifest, key, namespace) in all {

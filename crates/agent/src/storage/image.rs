@@ -200,6 +200,9 @@ pub(crate) fn progress(node: &Node, uid: Uuid) -> Progress {
 pub(crate) fn is_idle(node: &str, image: &Object<Image>) -> bool {
     let status = &image.status;
     if status.location.as_ref().is_none_or(|location| location.node.as_str() != node) {
+        if status.is_prefetched_to(node) && !status.is_on(node) {
+            return false;
+        }
         let mut copies = status.copies.iter().filter(|copy| copy.node.as_str() == node);
         return copies.all(|copy| copy.ready.is_some() && image.meta.deleting.is_none());
     }

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::actors::ActorSlot;
 use crate::assignments;
-use crate::backup::{restore, served};
+use crate::backup::{archive, restore, served};
 use crate::node::{Node, project_of};
 use crate::report;
 use crate::storage::image::replicate;
@@ -29,7 +29,11 @@ const SECTION: &str = "data";
 
 /// Whether nothing is to be done for a volume until its object changes.
 pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
-    matches_spec(volume) && served::pending(volume).is_none() && volume.status.moving.is_none()
+    if archive::pending(volume).is_some() || volume.status.moving.is_some() {
+        return false;
+    }
+    let is_archived = volume.status.is_archived() && volume.meta.deleting.is_none();
+    is_archived || matches_spec(volume) && served::pending(volume).is_none()
 }
 
 fn matches_spec(volume: &Object<Volume>) -> bool {
@@ -92,6 +96,12 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
     if volume.meta.deleting.is_some() {
         return delete(node, slot, &state, &volume).await;
     }
+    // A repository that is down must not hold up the other work on a usable volume.
+    let is_due = volume.status.blocking_archive().is_some() || matches_spec(&volume);
+    if archive::pending(&volume).is_some() && is_due && volume.status.restoring.is_none() {
+        archive::run(node, slot.object_key(), &volume).await?;
+        return Ok(Next::Idle);
+    }
     if let Some(source) = restore::pending_in_place(&volume) {
         restore::in_place(node, slot.object_key(), &volume, source).await?;
         return Ok(Next::Idle);
@@ -114,6 +124,7 @@ async fn delete(
     }
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     pool.volumes().delete_volume(volume.meta.uid).await?;
+    archive::discard(node, slot.object_key(), volume).await?;
     let restore = volume.status.restoring.as_ref();
     if let Some(backups) = node.config.hypervisor.backups().filter(|_| restore.is_some()) {
         backups.forget_server(volume.meta.uid).await?;

@@ -88,6 +88,8 @@ const EXTRA_CHECKS: &[ExtraCheck] = &[
     ("PUT /v1/cluster/rebalancer", "setRebalancer", System, "cluster:balance"),
     ("GET /v1/cluster/capacity-plan", "capacityPlan", System, "node:read"),
     ("GET /v1/projects/{project}/recommendations", "recommendations", InProject, "vm:read"),
+    ("GET /v1/projects/{project}/volumes/{name}/heat", "volumeHeat", InProject, "volume:read"),
+    ("GET /v1/cluster/tiering-plan", "tieringPlan", System, "tiering-policy:read"),
     ("GET /v1/cluster/key", "dataKey", System, "cluster:read"),
     ("POST /v1/cluster/key/rotate", "rotateDataKey", System, "system:rotate-key"),
     ("GET /v1/system/backup", "-", System, "system:backup"),

@@ -30,6 +30,7 @@ pub(super) fn root(types: &Types) -> Object {
         .chain(placement::fields())
         .chain([super::network_check::field()])
         .chain(history::fields());
+    let extra = extra.chain(super::tiering::fields());
     let extra = extra.chain(super::predictions::fields(&Arc::new(types.components.clone())));
     let root = extra.fold(root, Object::field);
     root.field(event_list())

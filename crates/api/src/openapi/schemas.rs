@@ -137,6 +137,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<PlacementDryRun>(&mut found);
     collect::<BalanceRequest>(&mut found);
     super::predictions::collect_schemas(&mut found);
+    super::tiering::collect_schemas(&mut found);
     let converted = found.into_iter().map(|(name, schema)| {
         (name, serde_json::to_value(schema).unwrap_or_else(|_| json!({ "type": "object" })))
     });

@@ -80,6 +80,12 @@ pub enum VolumeCommand {
     Move(MoveArgs),
     /// Export a volume as a disk image file
     Export(ExportArgs),
+    /// Show a volume's past and predicted I/O
+    Heat(super::tiering::volume::HeatArgs),
+    /// Move the data of a detached volume, or one of a stopped VM, to a backup repository
+    Archive(super::tiering::volume::ArchiveArgs),
+    /// Move an archived volume back to its pool; attaching it or starting its VM does so too
+    Recall(super::tiering::volume::RecallArgs),
     /// Edit a volume in your text editor
     Edit {
         /// Name of the volume
@@ -266,6 +272,9 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
         VolumeCommand::Move(args) => move_to_pool(session, &args).await,
         VolumeCommand::Export(args) => export(session, &args).await,
         VolumeCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
+        VolumeCommand::Heat(args) => super::tiering::volume::heat(session, args).await,
+        VolumeCommand::Archive(args) => super::tiering::volume::archive(session, args).await,
+        VolumeCommand::Recall(args) => super::tiering::volume::recall(session, args).await,
         VolumeCommand::Rename(args) => crate::verbs::rename(session, &NOUN, &args).await,
         VolumeCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
         VolumeCommand::Attach { volume, vm, disk, bus, wait } => {

@@ -60,7 +60,7 @@ impl Resource for Repository {
         let (name, value) = row(index::REPOSITORY, old.name());
         let users = request.state.indexed(&name, &value, "").len();
         if users > 0 {
-            let kinds = "backups, jobs, policies or DR plans";
+            let kinds = "backups, archived volumes, jobs, policies or DR plans";
             let message = format!("repository \"{value}\" is used by {users} {kinds}");
             return Err(Error::conflict(message)
                 .hint("delete its backups first; `backup delete --force` keeps their data"));

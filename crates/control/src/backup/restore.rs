@@ -295,6 +295,7 @@ fn overwritten_volume(
 /// Rejects a volume whose content is incomplete because it is being restored or moved.
 pub(crate) fn check_complete(volume: &Object<Volume>) -> Result<()> {
     crate::storage::volume_move::check_not_moving(volume)?;
+    crate::storage::archive::check_present(volume)?;
     let Some(restore) = volume.status.unfinished_restore() else { return Ok(()) };
     let (name, backup) = (volume.name(), &restore.backup);
     if volume.status.is_read_only() {
@@ -306,9 +307,14 @@ pub(crate) fn check_complete(volume: &Object<Volume>) -> Result<()> {
         .hint("wait until the restore is done"))
 }
 
-/// Like [`check_complete`], but allows a read-only view of a backup.
+/// Like [`check_complete`], but allows a read-only view of a backup and an archived volume.
 pub(crate) fn check_not_being_written(volume: &Object<Volume>) -> Result<()> {
-    if volume.status.is_read_only() { Ok(()) } else { check_complete(volume) }
+    let status = &volume.status;
+    if status.is_read_only() || status.blocking_archive().is_some() {
+        Ok(())
+    } else {
+        check_complete(volume)
+    }
 }
 
 /// Applies [`check_complete`] to all disks of a VM.

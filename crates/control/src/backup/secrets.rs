@@ -29,7 +29,10 @@ fn requirements(state: &Snapshot, object_key: &str) -> Option<(Name, Vec<Name>)>
             Some((spec.repository, spec.keys))
         }
         KindId::Volume => {
-            let restore = read::<Volume>(state, object_key)?.status.restoring?;
+            let status = read::<Volume>(state, object_key)?.status;
+            let Some(restore) = status.restoring else {
+                return status.archive.map(|archive| (archive.repository, vec![archive.key]));
+            };
             Some((restore.repository, vec![restore.key]))
         }
         _ => None,

@@ -62,6 +62,9 @@ pub fn drain(
         Some(before) => before.task,
         None => task::begin(request, &mut txn, Action::Drain, node, 0)?,
     };
+    let targets = crate::compute::scheduler::dry_run_evacuation(request.state, node)?.vms;
+    let moves = targets.iter().filter_map(|entry| Some((&entry.vm, entry.node.as_ref()?)));
+    crate::storage::image_prefetch::request(request, &mut txn, task, moves)?;
     let since = before.map_or(request.now, |before| before.since);
     let stop = body.stop.then(|| StopOptions { force: body.force, ..StopOptions::default() });
     let desired = Maintenance { task, since, at_once, stop, returning: false };

@@ -62,6 +62,7 @@ impl Controlled for Volume {
             follow_from_index: false,
             assignment: Some(|key| Some(key::section(key, LOCATION))),
             writes: &[
+                (novacron_model::storage::archive::PROGRESS, Write::Assigned),
                 ("data", Write::Assigned),
                 ("restored", Write::Assigned),
                 (novacron_model::storage::volume_move::MOVED, Write::Assigned),

@@ -153,6 +153,9 @@ pub(crate) fn plan(state: &Snapshot, image_key: &str) -> Result<Plan> {
     let Some(image) = object::by_key::<Image>(state, image_key)? else {
         return Ok(Plan::default());
     };
+    if let Some(txn) = super::image_prefetch::finish(state, image_key, &image) {
+        return Ok(Plan::commit(txn));
+    }
     let location = image.status.location.as_ref();
     if image.meta.deleting.is_some() {
         // Each node removes its status section once it has deleted its copy.

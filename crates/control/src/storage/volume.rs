@@ -96,10 +96,14 @@ impl Resource for Volume {
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
-        _options: DeleteOptions,
+        options: DeleteOptions,
     ) -> Result<Admitted> {
         if old.meta.deleting.is_some() {
-            return task::find_or_begin(request, old, Action::Delete);
+            let mut admitted = task::find_or_begin(request, old, Action::Delete)?;
+            if options.force {
+                super::archive::abandon(request.state, &mut admitted.txn, old)?;
+            }
+            return Ok(admitted);
         }
         let mut txn = Txn::new();
         require_unattached(request, &mut txn, old)?;
@@ -314,6 +318,10 @@ pub(crate) fn attach(
     if crate::compute::vm::node(vm).is_some() && state.get(&marker).is_some() {
         txn.deletes.push(Key::from(marker));
     }
+    let detached_since = key::section(volume_key, super::tiering::DETACHED_SINCE);
+    if state.get(&detached_since).is_some() {
+        txn.deletes.push(Key::from(detached_since));
+    }
     let attachment = Attachment { vm: Name::new(vm.name())?, vm_uid: vm.meta.uid, leaving: false };
     object::put_section(txn, state, volume_key, ATTACHMENT, &attachment, Vec::new())
 }
@@ -340,7 +348,9 @@ pub(crate) fn assign_to_vm_node(
     let migrate = format!("migrate the VM with `novacron migrate {vm} --to {current}`");
     let hint = if !has_access {
         format!("node \"{node}\" cannot use pool \"{}\"; {migrate}", pool.name())
-    } else if pool.spec.shared && volume.status.state == VolumeState::Ready {
+    } else if pool.spec.shared
+        && matches!(volume.status.state, VolumeState::Ready | VolumeState::Archived)
+    {
         return storage_placement::relocate(txn, state, volume_key, node);
     } else if pool.spec.shared {
         "wait until the volume is ready".to_owned()
@@ -370,6 +380,9 @@ pub(crate) fn plan(state: &Snapshot, volume_key: &str, now: Time) -> Result<Plan
         let txn =
             storage_placement::finalise(state, &volume, volume_key, &volume.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
+    }
+    if let Some(txn) = super::archive::plan(state, &volume)? {
+        return Ok(Plan::commit(txn));
     }
     if let Some(txn) = crate::backup::restore::finish(state, volume_key, &volume) {
         return Ok(Plan::commit(txn));

@@ -66,6 +66,8 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
             }
             delete_target::<Image>(request, txn, task)
         }
+        (Action::Archive, Volume::KIND) => target::<Volume>(request, task)?
+            .map_or(Ok(()), |it| crate::storage::archive::cancel(request.state, txn, &it)),
         (Action::Snapshot, Snapshot::KIND) => delete_target::<Snapshot>(request, txn, task),
         (Action::Backup, Backup::KIND) => {
             if let Some(backup) = target::<Backup>(request, task)? {

@@ -74,6 +74,9 @@ pub(crate) fn of_volume(
         return Ok(Verdict::Wait);
     }
     evaluate_target::<Volume>(state, project, task, |task, volume| {
+        if matches!(task.spec.action, Action::Archive | Action::Recall) {
+            return crate::storage::archive::verdict(task, volume);
+        }
         if task.spec.action == Action::Detach {
             return attachment::evaluate(state, project, task, volume);
         }
@@ -143,6 +146,8 @@ pub(super) fn noun(action: Action) -> &'static str {
         Action::Test => "test",
         Action::Failover => "failover",
         Action::Move => "move",
+        Action::Archive => "archiving",
+        Action::Recall => "recall",
     }
 }
 

@@ -6,6 +6,7 @@
 mod admission;
 mod agent;
 mod alerts;
+mod archives;
 mod backup_fixture;
 mod backup_policies;
 mod backups;
@@ -44,6 +45,7 @@ mod scheduling_rounds;
 mod storage_migration;
 mod tasks;
 mod templates;
+mod tiering;
 mod tokens;
 mod unreachable_nodes;
 mod unused_volumes;

@@ -17,6 +17,8 @@ use crate::units::{Seconds, Time};
 pub const ANOMALY: &str = "anomaly";
 /// The trends of capacity planning.
 pub const CAPACITY: &str = "capacity";
+/// The predicted I/O of volumes, for tiering.
+pub const HEAT: &str = "heat";
 /// The forecasts of the CPU use of VMs.
 pub const LOAD: &str = "load";
 /// The correction of the predicted duration of migrations.

@@ -111,12 +111,29 @@ pub struct ImageStatus {
     /// per node; writer: that node's agent. An image in a shared pool needs no copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<ImageCopy>,
+    /// The nodes that a drain or a rebalancing plan will move its users to. One section per
+    /// node; writer: admission of that task; the image controller removes it when the task ends.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub prefetch: Vec<ImagePrefetch>,
 }
 
 /// Prefix of the per-node sections for copies: `copies/NODE`.
 pub const COPIES: &str = "copies";
+/// Prefix of the per-node sections for prefetch requests: `prefetch/NODE`.
+pub const PREFETCH: &str = "prefetch";
+
+/// Asks a node to fetch an image before a VM there needs it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImagePrefetch {
+    pub node: Name,
+    pub task: uuid::Uuid,
+}
 
 impl ImageStatus {
+    pub fn is_prefetched_to(&self, node: &str) -> bool {
+        self.prefetch.iter().any(|prefetch| prefetch.node.as_str() == node)
+    }
+
     /// Whether a node has all files of an image that is ready.
     pub fn is_on(&self, node: &str) -> bool {
         let copied = |copy: &ImageCopy| copy.node.as_str() == node && copy.ready.is_some();

@@ -12,6 +12,7 @@ use crate::kind::{
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
+use crate::storage::archive::{ARCHIVE_VERB, ArchiveProgress, RECALL_VERB, VolumeArchive};
 use crate::storage::catalogue::ImageName;
 use crate::storage::volume_move::{MoveReport, MoveRequest, VolumeMove};
 use crate::units::{Bytes, Time};
@@ -34,7 +35,7 @@ impl Kind for Volume {
         id: KindId::Volume,
         display_name: "volume",
         allows: Allows::ALL,
-        verbs: &[Verb::RENAME, MOVE],
+        verbs: &[Verb::RENAME, MOVE, ARCHIVE_VERB, RECALL_VERB],
         rbac: Rbac { extra: &["export"], ..Rbac::of(Area::Workloads) },
         visibility: Visibility::ByPermission,
         redaction: Redaction::None,
@@ -48,6 +49,7 @@ impl Kind for Volume {
     fn summarize(meta: &Meta, spec: &VolumeSpec, status: &mut VolumeStatus) {
         (status.state, status.reason) = match &status.data {
             _ if meta.deleting.is_some() => (VolumeState::Deleting, None),
+            _ if status.is_archived() => (VolumeState::Archived, status.archive_reason()),
             None => (VolumeState::Creating, None),
             Some(VolumeData { error: Some(error), .. }) => {
                 (VolumeState::Failed, Some(error.message.clone()))
@@ -58,7 +60,8 @@ impl Kind for Volume {
             }
             Some(data) => {
                 let error = data.limit_error.as_ref();
-                let reason = error.map(|error| error.message.clone());
+                let reason =
+                    error.map(|error| error.message.clone()).or_else(|| status.archive_reason());
                 let moving =
                     status.moving.as_ref().map(|it| format!("moving to pool \"{}\"", it.to));
                 (VolumeState::Ready, reason.or_else(|| status.restore_reason()).or(moving))
@@ -153,6 +156,16 @@ pub struct VolumeStatus {
     /// removes an attachment that is `leaving`.
     #[serde(default)]
     pub attachment: Option<Attachment>,
+    /// Writer: admission, then the volume controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<VolumeArchive>,
+    /// The progress of the latest archive. Writer: the agent of `location.node`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive_progress: Option<ArchiveProgress>,
+    /// When a tiering policy with an archive first saw it detached. Writer: the leader's tiering
+    /// service; an attachment removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detached_since: Option<Time>,
     /// The source of a copy in progress, which must not change meanwhile. Writer: admission, once;
     /// the volume controller removes it when the copy is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -184,6 +197,8 @@ pub enum VolumeState {
     Ready,
     /// Usable, but still smaller than `spec.size`; `reason` says what blocks the resize.
     Growing,
+    /// Its data is only in a backup repository. Using it recalls it.
+    Archived,
     Failed,
     Deleting,
 }

@@ -4,7 +4,7 @@ mod boot_tests;
 mod crashes;
 mod disaster_recovery;
 mod disks;
-mod fixture;
+pub mod fixture;
 mod kill_sweep;
 mod lost_cluster;
 mod recovery;

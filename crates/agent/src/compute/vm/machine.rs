@@ -59,6 +59,9 @@ fn readiness(
     if status.attachment.as_ref().is_none_or(|attachment| attachment.vm_uid != vm.meta.uid) {
         return Disks::Failed(format!("volume \"{name}\" is not attached to this VM"));
     }
+    if status.blocking_archive().is_some() {
+        return Disks::Waiting(format!("volume \"{name}\" must be recalled from the archive"));
+    }
     let Some(data) = &status.data else {
         let missing = replicate::missing_base(node, state, key, &volume.spec).ok().flatten();
         let waiting = || format!("waiting for volume \"{name}\"");

@@ -147,7 +147,7 @@ pub(super) async fn reconcile(
     if own.is_some_and(|copy| copy.ready.is_some()) || is_shared(state, image)? {
         return Ok(());
     }
-    if users(node, state, image)?.is_empty() {
+    if users(node, state, image)?.is_empty() && !image.status.is_prefetched_to(node.name()) {
         // No VM or volume needs the image any more.
         return remove(node, slot, image, own).await;
     }

@@ -53,6 +53,8 @@ pub(super) fn start(request: &mut Request<'_>, balance: Balance) -> Result<Admit
     let mut txn = Txn::new();
     let watched = balance.moves.iter().filter_map(|vm_move| vm_key_of(state, &vm_move.vm));
     let task = task::create(request, &mut txn, spec, watched)?;
+    let moves = balance.moves.iter().map(|vm_move| (&vm_move.vm, &vm_move.to));
+    crate::storage::image_prefetch::request(request, &mut txn, task, moves)?;
     let task_key = key::object::<Task>(request.scope::<Task>(), &task.to_string());
     object::put_section(&mut txn, state, &task_key, SECTION, &balance, Vec::new())?;
     Ok(Admitted::task(txn, task))

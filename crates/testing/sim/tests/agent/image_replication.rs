@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use novacron_control::cluster::maintenance;
+use novacron_model::cluster::node::NodeState;
 use novacron_model::compute::vm::{Run, VmSpec, VmState};
+use novacron_model::request::DrainRequest;
 use novacron_model::storage::image::{ImageSource, ImageSpec};
 use novacron_model::task::TaskState;
-use novacron_model::{Bytes, Image, Name, Object, Vm, Volume};
+use novacron_model::{Bytes, Image, Name, Node, Object, Vm, Volume};
 use novacron_sim::SimNode;
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -146,4 +149,35 @@ async fn image_replication_survives_a_daemon_crash() {
         assert_eq!(on(&fixture, "web"), "n1");
         assert!(image(&fixture).status.is_on("n1"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_fetches_the_images_of_later_moves_ahead() {
+    let fixture = Fixture::new().await;
+    import(&fixture).await;
+    let task = fixture.user.create::<Image>("other", image(&fixture).spec).await.unwrap().unwrap();
+    assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
+    for (name, image) in [("first", "micro"), ("second", "other")] {
+        let image = Some(Name::new(image).unwrap().into());
+        let spec = VmSpec { image, run: Run::Running, ..VmSpec::default() };
+        fixture.user.create::<Vm>(name, spec).await.unwrap();
+        fixture.wait_state(name, VmState::Running).await;
+    }
+    let _node = second(&fixture).await;
+    let n2 = |now: &Fixture| now.user.get::<Node>("n2").unwrap().unwrap().status.state;
+    fixture.wait_until("a ready target", |now| n2(now) == NodeState::Ready).await;
+    let body = DrainRequest { at_once: Some(1), ..DrainRequest::default() };
+    let task = fixture.user.act::<Node>("n1", |request, n1| maintenance::drain(request, n1, &body));
+    let task = task.await.unwrap().unwrap();
+    let both = |fixture: &Fixture| {
+        ["micro", "other"].map(|name| fixture.user.get::<Image>(name).unwrap().unwrap().status)
+    };
+    fixture
+        .wait_until("two transfers", |now| both(now).iter().all(|it| it.copies.len() == 1))
+        .await;
+    assert_eq!([on(&fixture, "first"), on(&fixture, "second")], ["n1", "n1"]);
+    assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
+    fixture
+        .wait_until("no requests", |now| both(now).iter().all(|it| it.prefetch.is_empty()))
+        .await;
 }

@@ -1,0 +1,155 @@
+//! Uploads a volume to the archive tier, and deletes the copy that is no longer needed. The
+//! volume's actor calls it. Every step can be repeated. A recall is an ordinary restore.
+
+use novacron_backup::{BackupRequest, Manifest, Namespace};
+use novacron_driver::backup::{Capture, CaptureDisk};
+use novacron_model::storage::archive::{
+    ArchivePhase, ArchiveProgress, ArchiveStep, DISK, PROGRESS, VolumeArchive,
+};
+use novacron_model::task::step;
+use novacron_model::{Bytes, Error, Name, Object, Result, Volume, key};
+use novacron_store::{Key, Snapshot};
+
+use super::bitmaps::Base;
+use super::{
+    commit, current, disks, driver, engine_error, repository, run_while, transfer, with_progress,
+};
+use crate::node::Node;
+use crate::report;
+
+/// The field of a manifest's metadata that distinguishes an archive from a VM's backup.
+const MARKER: &str = "archived_volume";
+
+pub(super) fn is_archive(manifest: &Manifest) -> bool {
+    manifest.metadata.get(MARKER).is_some()
+}
+
+/// The archive, if its next step is this node's.
+pub(crate) fn pending(volume: &Object<Volume>) -> Option<&VolumeArchive> {
+    let step = volume.status.archive_report().map(|progress| progress.step);
+    volume.status.archive.as_ref().filter(|archive| match archive.phase {
+        ArchivePhase::Uploading => step.is_none(),
+        ArchivePhase::Archived => step != Some(ArchiveStep::Released),
+        ArchivePhase::Recalling => false,
+        ArchivePhase::Discarding => step != Some(ArchiveStep::Discarded),
+    })
+}
+
+/// Takes the [`pending`] step. After an error, the caller must try again.
+pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<()> {
+    let Some(archive) = pending(volume) else { return Ok(()) };
+    let (uid, id) = (volume.meta.uid, archive.id);
+    let first = ArchiveProgress { id, step: ArchiveStep::Failed, stored: Bytes(0), error: None };
+    let mut progress = volume.status.archive_report().cloned().unwrap_or(first);
+    match archive.phase {
+        ArchivePhase::Uploading => {
+            let result = Box::pin(upload(node, key, volume, archive)).await;
+            node.progress.clear(uid);
+            match result {
+                Ok(None) => return Ok(()),
+                Ok(Some(stored)) => {
+                    (progress.step, progress.stored) = (ArchiveStep::Stored, stored);
+                }
+                Err(error) => progress.error = Some(error),
+            }
+        }
+        ArchivePhase::Archived => {
+            let _locks = node.volume_locks.lock(vec![uid]).await;
+            let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
+            pool.volumes().delete_volume(uid).await?;
+            progress.step = ArchiveStep::Released;
+        }
+        ArchivePhase::Recalling | ArchivePhase::Discarding => {
+            discard(node, key, volume).await?;
+            progress.step = ArchiveStep::Discarded;
+        }
+    }
+    let state = node.store.snapshot();
+    let mut txn = report::section(&state, key, PROGRESS, &progress)?;
+    if progress.step == ArchiveStep::Released {
+        txn = txn.delete(key::section(key.as_str(), "data"));
+    }
+    commit(node, &state, key, txn).await
+}
+
+/// Deletes the volume's copy in the repository, if it has one. Its chunks stay until a prune.
+pub(crate) async fn discard(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<()> {
+    let Some(archive) = &volume.status.archive else { return Ok(()) };
+    let delete = async {
+        let namespace =
+            repository::open_namespace(node, key, &archive.repository, &archive.key).await?;
+        namespace.delete(&archive.id.to_string()).await.map_err(engine_error)
+    };
+    let result = run_while(node, |_| true, delete).await;
+    let result = result.ok_or_else(|| Error::unavailable("the node is shutting down"))?;
+    // An unfinished upload has usually stored nothing, often because its repository is down.
+    let progress = volume.status.archive_report();
+    if progress.is_some_and(|progress| progress.error.is_none()) { result } else { Ok(()) }
+}
+
+/// Returns the stored bytes, or `None` if the upload is no longer wanted.
+async fn upload(
+    node: &Node,
+    key: &Key,
+    volume: &Object<Volume>,
+    archive: &VolumeArchive,
+) -> Result<Option<Bytes>> {
+    let uid = volume.meta.uid;
+    let is_wanted = |state: &Snapshot| {
+        let now = current::<Volume>(node, state, key, uid);
+        now.is_some_and(|now| now.status.archive.as_ref() == Some(archive))
+    };
+    node.progress.step(uid, step::OPEN_REPOSITORY);
+    let open = async {
+        let (opened, secret) =
+            repository::open(node, key, &archive.repository, &archive.key).await?;
+        opened.create_namespace(&secret).await.map_err(engine_error)
+    };
+    let Some(namespace) = run_while(node, is_wanted, open).await.transpose()? else {
+        return Ok(None);
+    };
+    let _locks = node.volume_locks.lock(vec![uid]).await;
+    if !is_wanted(&node.store.snapshot()) {
+        return Ok(None);
+    }
+    let layers = disks::layers_of(node, &node.store.snapshot(), key, volume).await?;
+    let disks = vec![CaptureDisk { layers, size: volume.spec.size, base_bitmap: None }];
+    // Each volume needs its own export directory, so its UID stands for that of a VM.
+    let capture =
+        Capture { vm: uid, handle: None, disks, new_bitmap: String::new(), scratch_limit: None };
+    let export = driver(node)?.export(&capture).await?.pop();
+    let export = export.ok_or_else(|| Error::internal("the driver exported no disk"))?;
+    let (view, live) = ((export.view, None), export.current);
+    let store = async {
+        let input = disks::connect(&Name::new(DISK)?, Base::Rescan(""), view, live).await;
+        let mut request =
+            BackupRequest::new(&archive.id.to_string(), &uid.to_string(), volume.name());
+        request.disks.push(input.map_err(engine_error)?);
+        request.metadata = serde_json::json!({ MARKER: volume.name() });
+        store_and_verify(node, volume, &namespace, request).await
+    };
+    let result = run_while(node, is_wanted, Box::pin(store)).await;
+    export.close.await;
+    node.config.hypervisor.forget(uid).await?;
+    result.transpose()
+}
+
+async fn store_and_verify(
+    node: &Node,
+    volume: &Object<Volume>,
+    namespace: &Namespace,
+    request: BackupRequest,
+) -> Result<Bytes> {
+    let (uid, id) = (volume.meta.uid, request.id.clone());
+    let (upload, check) = (transfer(None), transfer(None));
+    let measure = || (upload.progress.done(), upload.progress.total());
+    let work = namespace.backup(request, &upload);
+    let outcome = with_progress(node, (uid, step::BACK_UP), measure, work).await;
+    let stored = outcome.map_err(engine_error)?.manifest.statistics.stored_bytes;
+    let measure = || (check.progress.done(), check.progress.total());
+    let verified = with_progress(node, (uid, step::VERIFY), measure, namespace.verify(&id, &check));
+    if verified.await.map_err(engine_error)?.affected_backups.contains(&id) {
+        return Err(Error::conflict("the repository did not return the data that was written"));
+    }
+    Ok(Bytes(stored))
+}

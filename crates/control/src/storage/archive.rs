@@ -1,0 +1,312 @@
+//! Archives volumes in a backup repository, and recalls them.
+//!
+//! ```text
+//!  uploading ─▶ archived ─▶ recalling ─▶ discarding ─▶ an ordinary volume
+//!      └── failed, cancelled or used ──────▶┘
+//! ```
+//!
+//! The step to `archived` is the commit point: only then does the node delete the pool's copy. A
+//! recall creates the volume again, as a restore from the archive. A qcow2 volume is usable at
+//! once.
+
+use novacron_model::backup::restore::{RestoreMode, VolumeRestore};
+use novacron_model::compute::driver::Capability;
+use novacron_model::storage::archive::{
+    ARCHIVE, ArchivePhase, ArchiveRequest, ArchiveStep, DISK, VolumeArchive,
+};
+use novacron_model::storage::volume::{DiskFormat, VolumeState};
+use novacron_model::task::Action;
+use novacron_model::{BackupKey, Error, Name, Object, Result, Task, Vm, Volume, key};
+use novacron_store::version::TIERING;
+use novacron_store::{Key, Snapshot, Txn, object};
+
+use super::{unused_volume, volume, volume_copy};
+use crate::admission::{
+    Admitted, ProjectRef, Request, check_not_deleting, project_row, require_unchanged,
+    require_unchanged_record, rewrite,
+};
+use crate::backup::{repository, require_no_running_backup};
+use crate::cluster::member::version;
+use crate::compute::vm;
+use crate::index::{self, row};
+use crate::reference;
+use crate::task::{self, Verdict};
+
+/// A volume with its project and its key.
+struct Subject<'a> {
+    state: &'a Snapshot,
+    volume: &'a Object<Volume>,
+    project: ProjectRef,
+    key: String,
+}
+
+impl<'a> Subject<'a> {
+    fn new(state: &'a Snapshot, volume: &'a Object<Volume>) -> Result<Self> {
+        let project = ProjectRef::of(state, volume)?;
+        let key = key::object::<Volume>(Some(project.uid), volume.name());
+        Ok(Self { state, volume, project, key })
+    }
+
+    fn vm(&self) -> Result<Option<Object<Vm>>> {
+        let Some(attachment) = &self.volume.status.attachment else { return Ok(None) };
+        object::get::<Vm>(self.state, Some(self.project.uid), attachment.vm.as_str())
+    }
+
+    /// Requires that nothing needs the volume's data in its pool, now or at commit.
+    fn require_unused(&self, txn: &mut Txn) -> Result<()> {
+        let (state, name) = (self.state, self.volume.name());
+        check_not_deleting(self.volume)?;
+        let status = &self.volume.status;
+        if status.state != VolumeState::Ready
+            || status.restoring.is_some()
+            || status.moving.is_some()
+        {
+            let message = format!("volume \"{name}\" is not ready, or is being moved or restored");
+            return Err(Error::conflict(message).hint("wait until its tasks are done"));
+        }
+        require_unchanged(txn, Some(self.project.uid), self.volume);
+        for section in [volume::ATTACHMENT, "moving", "restoring"] {
+            require_unchanged_record(txn, state, &key::section(&self.key, section));
+        }
+        volume_copy::require_no_copies(state, txn, self.volume)?;
+        let Some(owner) = self.vm()? else { return Ok(()) };
+        owner.spec.driver.require(Capability::Backups)?;
+        vm::check_not_deleting_or_migrating(&owner)?;
+        if !vm::is_stopped(&owner) {
+            let message = format!("volume \"{name}\" is in use by VM \"{}\"", owner.name());
+            return Err(Error::conflict(message).hint("stop the VM, or detach the volume"));
+        }
+        let (index, value) = row(index::VM, &owner.meta.uid);
+        if !object::indexed::<novacron_model::Snapshot>(state, &index, &value).is_empty() {
+            let message =
+                format!("VM \"{}\" has snapshots, which an archive cannot keep", owner.name());
+            return Err(Error::conflict(message).hint("delete the snapshots first"));
+        }
+        require_unchanged(txn, Some(self.project.uid), &owner);
+        require_no_running_backup(state, txn, &owner)
+    }
+
+    /// Checks a request, and returns the transaction with its preconditions.
+    fn admit(&self, wanted: &ArchiveRequest) -> Result<Txn> {
+        version::require(self.state, TIERING, "archiving a volume")?;
+        check_present(self.volume)?;
+        let mut txn = Txn::new();
+        self.require_unused(&mut txn)?;
+        if let Some(earlier) = &self.volume.status.archive {
+            let (name, repository) = (self.volume.name(), &earlier.repository);
+            let message = format!("volume \"{name}\" still has a copy in \"{repository}\"");
+            return Err(Error::conflict(message).hint("wait until that copy is deleted"));
+        }
+        repository::resolve(self.state, &mut txn, &wanted.repository, "repository")?;
+        let (scope, key) = (Some(self.project.uid), wanted.key.as_str());
+        reference::find::<BackupKey>(self.state, &mut txn, scope, key, "key").map_err(|error| {
+            error.hint(format!("create it with `novacron backup key create {key}`"))
+        })?;
+        Ok(txn)
+    }
+
+    /// Writes the archive's section. Its rows keep the repository and the key from being deleted,
+    /// and wake the volume when its VM starts.
+    fn put(&self, txn: &mut Txn, archive: &VolumeArchive, phase: ArchivePhase) -> Result<()> {
+        let scope = Some(self.project.uid);
+        let backup_key = object::expect::<BackupKey>(self.state, scope, archive.key.as_str())?;
+        let mut rows = vec![
+            row(index::REPOSITORY, &archive.repository),
+            row(index::BACKUP_KEY, &backup_key.meta.uid),
+        ];
+        if let Some(attachment) = &self.volume.status.attachment
+            && matches!(phase, ArchivePhase::Uploading | ArchivePhase::Archived)
+        {
+            rows.push(row(index::WAITS_ON, &key::object::<Vm>(scope, attachment.vm.as_str())));
+        }
+        require_unchanged_record(txn, self.state, &key::section(&self.key, ARCHIVE));
+        let archive = VolumeArchive { phase, ..archive.clone() };
+        object::put_section(txn, self.state, &self.key, ARCHIVE, &archive, rows)
+    }
+
+    /// Whether the volume was attached to another VM, or its VM is to run.
+    fn is_wanted(&self, archive: &VolumeArchive) -> Result<bool> {
+        let wants = |owner: Object<Vm>| {
+            owner.meta.deleting.is_none()
+                && (Some(owner.meta.uid) != archive.vm_uid || !vm::is_stopped(&owner))
+        };
+        Ok(self.vm()?.is_some_and(wants))
+    }
+
+    /// The commit point. The archive holds all data, so the volume no longer depends on an image.
+    fn commit(&self, archive: &VolumeArchive) -> Result<Txn> {
+        let mut txn = Txn::new();
+        if self.volume.meta.generation != archive.generation {
+            return Err(Error::conflict("the volume was changed"));
+        }
+        self.require_unused(&mut txn)?;
+        let mut new = self.volume.clone();
+        (new.spec.image, new.spec.image_disk, new.spec.source) = (None, None, None);
+        let rows = vec![project_row(&self.project), row(index::POOL, &new.spec.pool)];
+        rewrite(&mut txn, self.state, Some(self.project.uid), self.volume, &new, Some(rows))?;
+        self.put(&mut txn, archive, ArchivePhase::Archived)?;
+        Ok(txn)
+    }
+
+    fn recall(&self, txn: &mut Txn, archive: &VolumeArchive) -> Result<()> {
+        let is_qcow2 = self.volume.spec.format == DiskFormat::Qcow2;
+        let restore = VolumeRestore {
+            request: archive.id,
+            mode: if is_qcow2 { RestoreMode::Instant } else { RestoreMode::Copy },
+            backup: Name::new(DISK)?,
+            backup_uid: archive.id,
+            id: archive.id,
+            repository: archive.repository.clone(),
+            key: archive.key.clone(),
+            disk: Name::new(DISK)?,
+            first_volume: Name::new(self.volume.name())?,
+            machine_state: false,
+            bandwidth: None,
+        };
+        require_unchanged(txn, Some(self.project.uid), self.volume);
+        object::put_section(txn, self.state, &self.key, "restoring", &restore, Vec::new())?;
+        self.put(txn, archive, ArchivePhase::Recalling)
+    }
+}
+
+/// Rejects a volume that is archived or being archived.
+pub(crate) fn check_present(volume: &Object<Volume>) -> Result<()> {
+    let Some(archive) = volume.status.blocking_archive() else { return Ok(()) };
+    let (name, repository) = (volume.name(), &archive.repository);
+    let state = if volume.status.is_archived() { "archived" } else { "being archived" };
+    Err(Error::conflict(format!("volume \"{name}\" is {state} in repository \"{repository}\""))
+        .hint(format!("recall it with `novacron volume recall {name}`")))
+}
+
+/// Returns the reason why [`start`] would refuse.
+pub fn check(state: &Snapshot, volume: &Object<Volume>, wanted: &ArchiveRequest) -> Result<()> {
+    Subject::new(state, volume)?.admit(wanted).map(drop)
+}
+
+pub fn start(
+    request: &mut Request<'_>,
+    volume: &Object<Volume>,
+    wanted: &ArchiveRequest,
+) -> Result<Admitted> {
+    let subject = Subject::new(request.state, volume)?;
+    let mut txn = subject.admit(wanted)?;
+    // Requests that were admitted on the earlier state of either object must be admitted again.
+    rewrite(&mut txn, request.state, Some(subject.project.uid), volume, volume, None)?;
+    if let Some(owner) = subject.vm()? {
+        vm::put_spec(&mut txn, request.state, &owner, owner.clone(), None)?;
+    }
+    let marker = key::section(&subject.key, unused_volume::UNUSED);
+    if request.state.get(&marker).is_some() {
+        txn.deletes.push(Key::from(marker));
+    }
+    let archive = VolumeArchive {
+        id: task::begin(request, &mut txn, Action::Archive, volume, 0)?,
+        repository: wanted.repository.clone(),
+        key: wanted.key.clone(),
+        phase: ArchivePhase::Uploading,
+        vm_uid: volume.status.attachment.as_ref().map(|attachment| attachment.vm_uid),
+        generation: volume.meta.generation,
+    };
+    subject.put(&mut txn, &archive, ArchivePhase::Uploading)?;
+    let text = format!("volume \"{}\" is archived to \"{}\"", volume.name(), wanted.repository);
+    request.record_event(&mut txn, "volume.archiving", &volume.reference(), text)?;
+    Ok(Admitted::task(txn, archive.id))
+}
+
+/// Recalls a volume, or ends an upload that is not complete.
+pub fn recall(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<Admitted> {
+    check_not_deleting(volume)?;
+    let (subject, name) = (Subject::new(request.state, volume)?, volume.name());
+    let archive = volume.status.archive.as_ref().filter(|it| it.phase != ArchivePhase::Discarding);
+    let archive =
+        archive.ok_or_else(|| Error::conflict(format!("volume \"{name}\" is not archived")))?;
+    let mut txn = Txn::new();
+    match (archive.phase, volume.status.archive_report().map(|progress| progress.step)) {
+        (ArchivePhase::Uploading, _) => subject.put(&mut txn, archive, ArchivePhase::Discarding)?,
+        (ArchivePhase::Archived, Some(ArchiveStep::Released)) => {
+            subject.recall(&mut txn, archive)?;
+        }
+        (ArchivePhase::Archived, _) => {
+            let message = format!("the node of volume \"{name}\" has not finished archiving it");
+            return Err(Error::conflict(message).hint("try again when its task is done"));
+        }
+        _ => return task::find_or_begin(request, volume, Action::Recall),
+    }
+    let task = task::begin(request, &mut txn, Action::Recall, volume, 0)?;
+    Ok(Admitted::task(txn, task))
+}
+
+/// Cancels the task of an upload.
+pub(crate) fn cancel(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) -> Result<()> {
+    match &volume.status.archive {
+        Some(archive) if archive.phase == ArchivePhase::Uploading => {
+            Subject::new(state, volume)?.put(txn, archive, ArchivePhase::Discarding)
+        }
+        _ => check_present(volume),
+    }
+}
+
+/// Lets the deletion of a volume end although its repository is lost. The data stays there.
+pub(crate) fn abandon(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) -> Result<()> {
+    if volume.status.archive.is_some() {
+        txn.deletes.push(Key::from(key::section(&Subject::new(state, volume)?.key, ARCHIVE)));
+    }
+    Ok(())
+}
+
+/// The next step of a volume's archive, if one is due.
+pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<Txn>> {
+    let Some(archive) = &volume.status.archive else { return Ok(None) };
+    let (subject, mut txn) = (Subject::new(state, volume)?, Txn::new());
+    let step = volume.status.archive_report().map(|progress| progress.step);
+    let is_wanted = subject.is_wanted(archive)?;
+    match (archive.phase, step) {
+        (ArchivePhase::Uploading, _) if is_wanted || step.is_some() => {
+            if step == Some(ArchiveStep::Stored)
+                && !is_wanted
+                && let Ok(committed) = subject.commit(archive)
+            {
+                return Ok(Some(committed));
+            }
+            subject.put(&mut txn, archive, ArchivePhase::Discarding)?;
+        }
+        (ArchivePhase::Archived, Some(ArchiveStep::Released)) if is_wanted => {
+            subject.recall(&mut txn, archive)?;
+        }
+        (ArchivePhase::Recalling, _) if volume.status.restoring.is_none() => {
+            subject.put(&mut txn, archive, ArchivePhase::Discarding)?;
+        }
+        (ArchivePhase::Discarding, Some(ArchiveStep::Discarded)) => {
+            let section = key::section(&subject.key, ARCHIVE);
+            require_unchanged_record(&mut txn, state, &section);
+            txn.deletes.push(Key::from(section));
+        }
+        _ => return Ok(None),
+    }
+    Ok(Some(txn))
+}
+
+/// Evaluates the task of an archive or a recall.
+pub(crate) fn verdict(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
+    let status = &volume.status;
+    let phase = status.archive.as_ref().map(|archive| archive.phase);
+    if task.spec.action == Action::Recall {
+        let progress = status.restoring.as_ref().and_then(|it| status.restore_progress(it.request));
+        let error = progress.and_then(|progress| progress.error.clone());
+        return match error.or_else(|| status.data.as_ref()?.error.clone()) {
+            _ if phase != Some(ArchivePhase::Recalling) => Verdict::Done,
+            Some(error) => Verdict::Failed(error.hint("the recall is retried")),
+            None => Verdict::Wait,
+        };
+    }
+    let progress = status.archive_progress.as_ref().filter(|it| it.id == task.meta.uid);
+    match progress.map(|progress| (progress.step, progress.error.clone())) {
+        Some((_, Some(error))) => Verdict::Failed(error.hint("the volume is unchanged")),
+        Some((ArchiveStep::Released, _)) => Verdict::Done,
+        _ if status.blocking_archive().is_some_and(|it| it.id == task.meta.uid) => Verdict::Wait,
+        _ => {
+            let message = format!("volume \"{}\" was used or changed meanwhile", volume.name());
+            Verdict::Cancelled(Some(Error::conflict(message)))
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Has the predicted targets of a drain or a rebalancing plan fetch base images ahead of the moves.
+//!
+//! A request is a section `image#prefetch/NODE`, which exists for as long as its task is open.
+
+use std::collections::BTreeMap;
+
+use novacron_model::storage::image::{ImageKind, ImagePrefetch, ImageState, PREFETCH};
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Image, Name, Object, ObjectRef, Project, Result, Task, Vm, Volume, key};
+use novacron_store::version::TIERING;
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::storage_placement;
+use crate::admission::{Request, require_unchanged_record};
+use crate::cluster::member::version;
+use crate::index::{self, OPEN, row};
+
+/// Keeps the transaction small. Further images are fetched when their VMs move.
+const REQUESTS_MAX: usize = 100;
+
+/// Requests the images that each VM would need on its target node.
+pub(crate) fn request<'a>(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    task: Uuid,
+    moves: impl Iterator<Item = (&'a ObjectRef, &'a Name)>,
+) -> Result<()> {
+    let state = request.state;
+    if version::require(state, TIERING, "").is_err() {
+        return Ok(());
+    }
+    let mut wanted = BTreeMap::new();
+    for (vm, node) in moves {
+        for (image_key, image) in images_of(state, vm)? {
+            if !image.status.is_on(node.as_str()) {
+                wanted.insert((image_key, node), ImagePrefetch { node: node.clone(), task });
+            }
+        }
+    }
+    let task_key = key::object::<Task>(request.scope::<Task>(), &task.to_string());
+    for ((image_key, node), prefetch) in wanted.into_iter().take(REQUESTS_MAX) {
+        txn.preconditions.push(Precondition::Present(Key::new(&image_key)));
+        // The first row also makes the image visible to a worker.
+        let rows = vec![row(index::COPY, node), row(index::WAITS_ON, &task_key)];
+        object::put_section(
+            txn,
+            state,
+            &image_key,
+            &format!("{PREFETCH}/{node}"),
+            &prefetch,
+            rows,
+        )?;
+    }
+    Ok(())
+}
+
+/// The images in local pools that a VM boots, has in a drive, or that back its local disks.
+fn images_of(state: &Snapshot, vm: &ObjectRef) -> Result<Vec<(String, Object<Image>)>> {
+    let project = vm.project.as_ref().map_or("", |name| name.as_str());
+    let scope = Some(object::expect::<Project>(state, None, project)?.meta.uid);
+    let spec = object::expect::<Vm>(state, scope, &vm.name)?.spec;
+    let mut names: Vec<String> = Vec::new();
+    names.extend(spec.cdroms.iter().filter_map(|it| Some(it.image.as_ref()?.as_str().to_owned())));
+    for name in spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+        if let Some(volume) = object::get::<Volume>(state, scope, name.as_str())?
+            && volume.spec.format == DiskFormat::Qcow2
+            && storage_placement::shared(state, &volume.spec.pool)?.is_none()
+        {
+            names.extend(volume.spec.image.map(|image| image.as_str().to_owned()));
+        }
+    }
+    let own = spec.image.as_ref().map(|image| image.as_str().to_owned());
+    let mut images = Vec::new();
+    for name in names.iter().chain(&own) {
+        let Some(image) = object::get::<Image>(state, scope, name)? else { continue };
+        let content = image.status.content.as_ref();
+        let is_needed =
+            names.contains(name) || content.is_some_and(|it| it.kind == ImageKind::Bundle);
+        if is_needed
+            && image.status.state == ImageState::Ready
+            && storage_placement::shared(state, &image.spec.pool)?.is_none()
+        {
+            images.push((key::object::<Image>(scope, name), image));
+        }
+    }
+    Ok(images)
+}
+
+/// Removes the requests whose tasks have ended.
+pub(crate) fn finish(state: &Snapshot, image_key: &str, image: &Object<Image>) -> Option<Txn> {
+    let mut txn = Txn::new();
+    for prefetch in &image.status.prefetch {
+        let section = key::section(image_key, &format!("{PREFETCH}/{}", prefetch.node));
+        let mut rows = state.get(&section)?.index.iter();
+        let is_open = rows.any(|(name, task)| {
+            name == index::WAITS_ON && state.get(&key::section(task, OPEN)).is_some()
+        });
+        if !is_open {
+            require_unchanged_record(&mut txn, state, &section);
+            txn.deletes.push(Key::from(section));
+        }
+    }
+    (!txn.is_empty()).then_some(txn)
+}

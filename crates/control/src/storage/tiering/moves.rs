@@ -1,0 +1,129 @@
+//! Runs the queued moves of a policy one at a time, through the same admission as a user's.
+
+use novacron_model::storage::archive::ArchiveRequest;
+use novacron_model::storage::tiering::{StorageTier, TieringMove, TieringMoveState};
+use novacron_model::storage::volume_move::MoveRequest;
+use novacron_model::task::TaskState;
+use novacron_model::{Error, Object, Result, Task, TieringPolicy, Time, Volume, key};
+use novacron_store::{Snapshot, Txn, object};
+
+use super::{find_project, find_volume, move_section};
+use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record};
+use crate::index::{self, row};
+use crate::plan::Plan;
+use crate::storage::{archive, volume_move};
+
+/// Contains a space, so that no user has this name.
+const ACTOR: &str = "tiering policy";
+
+/// Returns the reason why a move would be refused.
+pub fn check(state: &Snapshot, volume: &Object<Volume>, planned: &TieringMove) -> Result<()> {
+    if planned.to_tier == StorageTier::Archive {
+        archive::check(state, volume, &ArchiveRequest::to(planned.to.clone()))
+    } else {
+        volume_move::check(state, volume, &MoveRequest::to(planned.to.clone()))
+    }
+}
+
+pub(super) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan> {
+    let policy = object::by_key::<TieringPolicy>(state, policy_key)?;
+    let Some(policy) = policy else { return Ok(Plan::default()) };
+    let next = policy.status.moves.iter().find(|entry| entry.finished.is_none());
+    let Some(mut entry) = next.cloned() else { return Ok(Plan::default()) };
+    let mut txn = Txn::new();
+    if entry.task.is_some() {
+        match outcome(state, &entry) {
+            None => return Ok(Plan::default()),
+            Some(Ok(())) => finish(&mut entry, TieringMoveState::Succeeded, None, now),
+            Some(Err(error)) => finish(&mut entry, TieringMoveState::Failed, Some(&error), now),
+        }
+    } else if let Err(error) = check_current(&policy, &entry, now) {
+        finish(&mut entry, TieringMoveState::Skipped, Some(&error), now);
+    } else {
+        match start(state, &policy, &entry, now) {
+            Ok(admitted) => {
+                (entry.state, entry.task) = (TieringMoveState::Running, admitted.task);
+                txn = admitted.txn;
+            }
+            Err(error) => finish(&mut entry, TieringMoveState::Failed, Some(&error), now),
+        }
+    }
+    let section = move_section(&entry);
+    let awaited = task_key(state, &entry).filter(|_| entry.finished.is_none());
+    let rows = awaited.iter().map(|task| row(index::WAITS_ON, task)).collect();
+    require_unchanged(&mut txn, None, &policy);
+    require_unchanged_record(&mut txn, state, &key::section(policy_key, &section));
+    object::put_section(&mut txn, state, policy_key, &section, &entry, rows)?;
+    Ok(Plan::commit(txn))
+}
+
+fn finish(entry: &mut TieringMove, state: TieringMoveState, error: Option<&Error>, now: Time) {
+    (entry.state, entry.finished) = (state, Some(now));
+    entry.error = error.map(|error| error.message.clone());
+}
+
+fn task_key(state: &Snapshot, entry: &TieringMove) -> Option<String> {
+    let project = find_project(state, &entry.volume).ok()?;
+    Some(key::object::<Task>(Some(project.meta.uid), &entry.task?.to_string()))
+}
+
+/// The result of a move's task; `None` while it runs.
+fn outcome(state: &Snapshot, entry: &TieringMove) -> Option<Result<()>> {
+    let task = task_key(state, entry).and_then(|key| object::by_key::<Task>(state, &key).ok()?);
+    let Some(task) = task else { return Some(Err(Error::conflict("its task was deleted"))) };
+    let outcome = task.status.outcome?;
+    Some(match outcome.state {
+        TaskState::Succeeded => Ok(()),
+        _ => Err(outcome.error.unwrap_or_else(|| Error::conflict("it was cancelled"))),
+    })
+}
+
+/// Checks that the plan of a move still holds.
+fn check_current(policy: &Object<TieringPolicy>, entry: &TieringMove, now: Time) -> Result<()> {
+    let still_uses_target = |earlier: &TieringMove| {
+        earlier.planned == entry.planned
+            && earlier.from == entry.to
+            && matches!(earlier.state, TieringMoveState::Failed | TieringMoveState::Skipped)
+    };
+    let problem = if entry.generation != policy.meta.generation {
+        "the policy was changed"
+    } else if !policy.spec.is_in_window(now) {
+        "the policy's time window has ended"
+    } else if policy.status.moves.iter().any(still_uses_target) {
+        "an earlier move did not free the space"
+    } else {
+        return Ok(());
+    };
+    Err(Error::conflict(problem))
+}
+
+fn start(
+    state: &Snapshot,
+    policy: &Object<TieringPolicy>,
+    entry: &TieringMove,
+    now: Time,
+) -> Result<Admitted> {
+    let (project, volume) = find_volume(state, &entry.volume)?;
+    if volume.spec.pool != entry.from {
+        return Err(Error::conflict(format!("the volume is no longer in pool \"{}\"", entry.from)));
+    }
+    // Planners may not use randomness.
+    let mut tail = [0; 10];
+    tail[2..].copy_from_slice(&(volume.meta.uid.as_u64_pair().1 ^ entry.number).to_be_bytes());
+    let mut fresh_uid = || {
+        tail[1] += 1;
+        uuid::Builder::from_unix_timestamp_millis(now.0.unsigned_abs(), &tail).into_uuid()
+    };
+    let mut request = Request::for_controller(ACTOR, state, now, &project, &mut fresh_uid);
+    let mut admitted = if entry.to_tier == StorageTier::Archive {
+        archive::start(&mut request, &volume, &ArchiveRequest::to(entry.to.clone()))?
+    } else {
+        let mut wanted = MoveRequest::to(entry.to.clone());
+        wanted.bandwidth = policy.spec.bandwidth;
+        volume_move::start(&mut request, &volume, &wanted)?
+    };
+    // The reason can name other tenants' volumes, so it is only in the policy.
+    let text = format!("a tiering policy moves volume \"{}\" to \"{}\"", volume.name(), entry.to);
+    request.record_event(&mut admitted.txn, "volume.tiering", &entry.volume, text)?;
+    Ok(admitted)
+}

@@ -1,0 +1,102 @@
+//! Archiving and recalling volumes, with the node's reports written by the test.
+
+use novacron_control::backup::secrets;
+use novacron_control::compute::vm;
+use novacron_control::storage::archive;
+use novacron_model::storage::archive::{ArchivePhase, ArchiveRequest, PROGRESS};
+use novacron_model::storage::volume::VolumeState;
+use novacron_model::{Backup, BackupKey, Error, Name, Repository, Result, Snapshot, Volume, key};
+use novacron_store::Txn;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::backup_fixture::Site;
+use super::fixture::{World, error_text};
+
+const VOLUME: &str = "web-root";
+
+fn start(world: &mut World) -> Result<Option<Uuid>> {
+    let (volume, wanted) = (world.get::<Volume>(VOLUME), ArchiveRequest::to(Name::new("vault")?));
+    world.submit(|request| archive::start(request, &volume, &wanted))
+}
+
+fn report(world: &mut World, task: Option<Uuid>, step: &str, error: Option<&Error>) {
+    let volume_key = world.key::<Volume>(VOLUME);
+    if step == "released" {
+        world.commit(&Txn::new().delete(key::section(&volume_key, "data"))).unwrap();
+    }
+    world.report(&volume_key, PROGRESS, &json!({"id": task, "step": step, "error": error}));
+    world.run_control_loop();
+}
+
+fn phase(world: &World) -> Option<ArchivePhase> {
+    world.get::<Volume>(VOLUME).status.archive.map(|archive| archive.phase)
+}
+
+#[test]
+fn starting_its_vm_recalls_an_archived_volume() {
+    let mut world = Site::new(&["web"]).world;
+    let task = start(&mut world).unwrap();
+    let volume_key = world.key::<Volume>(VOLUME);
+    let secrets = |world: &World, node| secrets::needed_by(&world.snapshot(), &volume_key, node);
+    assert_eq!([secrets(&world, "n1").len(), secrets(&world, "n2").len()], [1, 0]);
+    report(&mut world, task, "stored", None);
+    report(&mut world, task, "released", None);
+    assert_eq!(world.outcome(task), "succeeded");
+    assert_eq!(world.get::<Volume>(VOLUME).status.state, VolumeState::Archived);
+    for refused in [
+        world.create::<Backup>("one", json!({"vm": "web", "repository": "vault"})),
+        world.set::<Volume>(VOLUME, &json!({"size": 2_u64 << 30})).map(|()| None),
+        start(&mut world),
+    ] {
+        assert!(error_text(refused).contains("is archived"));
+    }
+    assert!(world.delete::<Repository>("vault", false).is_err());
+    assert!(world.delete::<BackupKey>("default", false).is_err());
+
+    world.vm_action("web", vm::start).unwrap();
+    world.run_control_loop();
+    assert_eq!(phase(&world), Some(ArchivePhase::Recalling));
+    world.run_event_driven();
+    assert_eq!(phase(&world), Some(ArchivePhase::Recalling), "the guest still reads the archive");
+    world.report(&volume_key, "restored", &json!({"request": task, "phase": "done"}));
+    world.run_control_loop();
+    report(&mut world, task, "discarded", None);
+    assert_eq!((phase(&world), secrets(&world, "n1").len()), (None, 0));
+    world.delete::<Repository>("vault", false).unwrap();
+}
+
+#[test]
+fn a_start_before_the_commit_point_keeps_the_data_in_the_pool() {
+    let mut world = Site::new(&["web"]).world;
+    let task = start(&mut world).unwrap();
+    world.report(&world.key::<Volume>(VOLUME), PROGRESS, &json!({"id": task, "step": "stored"}));
+    let volume_key = world.key::<Volume>(VOLUME).into();
+    let commit = novacron_control::plan_object(&world.snapshot(), &volume_key, world.now);
+    world.vm_action("web", vm::start).unwrap();
+    assert!(world.commit(&commit.txn.unwrap()).is_err());
+    world.run_control_loop();
+    assert_eq!(phase(&world), Some(ArchivePhase::Discarding));
+    assert!(world.outcome(task).starts_with("cancelled"));
+}
+
+#[test]
+fn a_failed_upload_changes_nothing() {
+    let mut world = Site::new(&["web"]).world;
+    let (task, error) = (start(&mut world).unwrap(), Error::unavailable("the repository is full"));
+    report(&mut world, task, "failed", Some(&error));
+    assert_eq!(world.outcome(task), "failed: the repository is full");
+    report(&mut world, task, "discarded", Some(&error));
+    assert_eq!(world.get::<Volume>(VOLUME).status.state, VolumeState::Ready);
+    start(&mut world).unwrap();
+}
+
+#[test]
+fn volumes_in_use_or_with_snapshots_are_not_archived() {
+    let mut world = Site::new(&["web"]).world;
+    let mut running = world.fork();
+    running.vm_action("web", vm::start).unwrap();
+    assert!(error_text(start(&mut running)).contains("is in use"));
+    world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
+    assert!(error_text(start(&mut world)).contains("has snapshots"));
+}

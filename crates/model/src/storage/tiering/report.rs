@@ -1,0 +1,79 @@
+//! The heat of volumes, and the plans of the tiering policies. None of it is stored.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{StorageTier, TieringMove};
+use crate::meta::ObjectRef;
+use crate::name::Name;
+use crate::units::{Bytes, Seconds, Time};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VolumeHeat {
+    pub volume: ObjectRef,
+    pub pool: Name,
+    /// Absent if the pool has no tier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tier: Option<StorageTier>,
+    pub step: Seconds,
+    /// The end of the last step.
+    pub end: Time,
+    /// The reads and writes in each step, oldest first.
+    pub operations: Vec<u64>,
+    /// The reads and writes that are predicted for the next two steps together.
+    pub predicted: u64,
+    /// `learned`, or the baseline in use: `LRU` or `LFU`.
+    pub method: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct TieringReport {
+    pub tiers: Vec<TierUsage>,
+    /// The monthly cost of the tiered volumes in the most expensive pool, less their present cost.
+    /// Archived volumes count as free. Absent unless all tiered pools have a cost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub monthly_saving: Option<f64>,
+    pub plans: Vec<TieringPlan>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct TierUsage {
+    pub tier: StorageTier,
+    /// The pools, or the repositories that hold archived volumes.
+    pub pools: Vec<Name>,
+    /// Zero for the archive tier.
+    pub capacity: Bytes,
+    pub free: Bytes,
+    pub volumes: usize,
+    /// The space that the volumes use.
+    pub used: Bytes,
+    /// Absent unless all its pools have a cost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub monthly_cost: Option<f64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TieringPlan {
+    pub policy: String,
+    /// Whether the moves run, and if not, why.
+    pub summary: String,
+    /// `learned`, or the baseline in use: `LRU` or `LFU`.
+    pub method: String,
+    /// The number of selected volumes.
+    pub volumes: usize,
+    pub budget_left: Bytes,
+    /// The next moves, in order.
+    pub moves: Vec<TieringMove>,
+    /// Up to 50 volumes that cannot move.
+    pub blocked: Vec<BlockedVolume>,
+    /// The policy's last 20 moves, oldest first.
+    pub recent: Vec<TieringMove>,
+    /// The last 48 steps of up to 50 volumes, the busiest first.
+    pub heat: Vec<VolumeHeat>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BlockedVolume {
+    pub volume: ObjectRef,
+    pub reason: String,
+}
