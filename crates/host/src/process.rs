@@ -56,7 +56,18 @@ impl Process {
 
     /// Sends SIGKILL. Succeeds if the process has already exited.
     pub fn kill(&self) -> io::Result<()> {
-        match pidfd_send_signal(self.pidfd.get_ref(), Signal::KILL) {
+        self.signal(Signal::KILL.as_raw())
+    }
+
+    /// Sends the signal with this number. Succeeds if the process has already exited.
+    pub fn signal(&self, number: i32) -> io::Result<()> {
+        if !(1..=64).contains(&number) {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        // SAFETY: the number is not zero, and the signal goes to another process, so it cannot
+        // interfere with those that this process's C library reserves.
+        let signal = unsafe { Signal::from_raw_unchecked(number) };
+        match pidfd_send_signal(self.pidfd.get_ref(), signal) {
             Err(Errno::SRCH) | Ok(()) => Ok(()),
             Err(error) => Err(error.into()),
         }

@@ -55,6 +55,7 @@ pub struct NicAddress {
     /// Its first address is the router and the name server.
     pub subnet: Cidr,
     pub ipv6: Option<Ipv6Addr>,
+    pub mtu: u32,
     /// The DNS search domain.
     pub domain: String,
 }

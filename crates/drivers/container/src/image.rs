@@ -1,0 +1,284 @@
+//! Brings a container's image into the engine, and removes unused ones.
+//!
+//! An image is stored under the digest of its configuration, never under a name that a user chose.
+//! That digest is read from the source for every new container. A project therefore cannot replace
+//! another's image, or use it without access to its source.
+
+mod archive;
+mod manifest;
+mod registry;
+
+use std::collections::HashMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use novacron_driver::ContainerImage;
+use novacron_model::{Code, Error, Result};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::dir::{ROOT_FILE, RootRecord};
+use crate::engine::Engine;
+use crate::{ContainerDir, io_error};
+use archive::{Archive, ArchiveWriter};
+use manifest::Descriptor;
+use registry::{Registries, Repository};
+
+/// How long an image stays in the engine after its last container was deleted.
+const RETENTION: Duration = Duration::from_hours(24);
+const FETCH_TIMEOUT: Duration = Duration::from_mins(30);
+const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const STAGED: &str = "image.tar";
+
+/// An image for Linux on x86-64.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Image {
+    /// The SHA-256 of its configuration, in hex.
+    pub id: String,
+    pub config: ImageConfig,
+    /// The digests of its uncompressed layers, from the lowest.
+    pub diff_ids: Vec<String>,
+}
+
+impl Image {
+    /// Its name in the engine.
+    pub fn name(&self) -> String {
+        name_of(&self.id)
+    }
+
+    /// The identifier of all its layers, as the OCI image specification defines it.
+    pub fn chain_id(&self) -> String {
+        let chain = |below: String, layer: String| {
+            format!("sha256:{}", digest_of(format!("{below} {layer}").as_bytes()))
+        };
+        self.diff_ids.iter().cloned().reduce(chain).unwrap_or_default()
+    }
+}
+
+fn name_of(id: &str) -> String {
+    format!("novacron.invalid/image:{id}")
+}
+
+/// The settings with which an image is run. Builders write `null` for absent ones.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ImageConfig {
+    pub entrypoint: Option<Vec<String>>,
+    pub cmd: Option<Vec<String>>,
+    pub env: Option<Vec<String>>,
+    pub user: Option<String>,
+    pub working_dir: Option<String>,
+    pub stop_signal: Option<String>,
+}
+
+impl ImageConfig {
+    /// The entry point, followed by `command` or else by the image's own.
+    pub(crate) fn argv(&self, command: &[String]) -> Result<Vec<String>> {
+        let own = self.cmd.as_deref().unwrap_or_default();
+        let command = if command.is_empty() { own } else { command };
+        let entrypoint = self.entrypoint.as_deref().unwrap_or_default();
+        // `ENTRYPOINT [""]` clears that of a base image.
+        let entrypoint = if entrypoint == [""] { &[] } else { entrypoint };
+        let argv = [entrypoint, command].concat();
+        if argv.is_empty() {
+            return Err(Error::invalid("spec.container.command", "the image has no command")
+                .hint("give one after --"));
+        }
+        Ok(argv)
+    }
+
+    pub(crate) fn environment(&self, hostname: &str, added: &[String]) -> Vec<String> {
+        let defaults = [DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
+        Self::merge_env(&[&defaults[..], self.env.as_deref().unwrap_or_default(), added].concat())
+    }
+
+    /// Keeps the last value of each variable.
+    pub fn merge_env(pairs: &[String]) -> Vec<String> {
+        let mut merged: Vec<String> = Vec::new();
+        for pair in pairs {
+            let Some(end) = pair.find('=') else { continue };
+            merged.retain(|earlier| !earlier.starts_with(&pair[..=end]));
+            merged.push(pair.clone());
+        }
+        merged
+    }
+}
+
+/// The SHA-256 of `bytes`, in hex.
+pub(crate) fn digest_of(bytes: &[u8]) -> String {
+    hex(&Sha256::digest(bytes))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}
+
+fn damaged(reason: impl std::fmt::Display) -> Error {
+    Error::invalid("spec.image", format!("the container image is not usable: {reason}"))
+}
+
+enum Source {
+    Registry(Box<Repository>),
+    Archive(Archive),
+}
+
+pub(crate) struct Images {
+    /// Has an empty file per loaded image, which was last modified when the image was last in use.
+    dir: PathBuf,
+    registries: Registries,
+    /// An image is loaded once, even if several containers wait for it.
+    loading: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
+}
+
+impl Images {
+    pub fn new(dir: PathBuf, insecure_registries: Vec<String>) -> Self {
+        Self { dir, registries: Registries::new(insecure_registries), loading: Mutex::default() }
+    }
+
+    /// Reads the image's description from its source, and loads the image if the engine lacks it.
+    pub async fn ensure(
+        &self,
+        engine: &dyn Engine,
+        from: &ContainerImage,
+        dir: &ContainerDir,
+    ) -> Result<Image> {
+        let load = Box::pin(self.load(engine, from, dir));
+        let loaded = tokio::time::timeout(FETCH_TIMEOUT, load).await;
+        dir.remove(STAGED)?;
+        loaded.map_err(|_| Error::new(Code::Timeout, "the image did not arrive in 30 minutes"))?
+    }
+
+    async fn load(
+        &self,
+        engine: &dyn Engine,
+        from: &ContainerImage,
+        dir: &ContainerDir,
+    ) -> Result<Image> {
+        let (source, (config, layers)) = match from {
+            ContainerImage::Registry { reference, credentials } => {
+                let mut repository = self.registries.open(reference, credentials.clone()).await?;
+                let parts = repository.describe().await?;
+                (Source::Registry(Box::new(repository)), parts)
+            }
+            ContainerImage::Archive { path, .. } => {
+                let path = path.clone();
+                let archive = crate::blocking(move || Archive::open(path)).await?;
+                let parts = archive.describe()?;
+                (Source::Archive(archive), parts)
+            }
+        };
+        let image = manifest::parse_config(&config, layers.len())?;
+        self.mark_used(&image.id)?;
+        if engine.has_image(&image).await? {
+            return Ok(image);
+        }
+        // A slow source of another project must not hold up this one.
+        let lock = self.lock_of(format!("{} {}", image.id, source_name(from)));
+        let _guard = lock.lock().await;
+        if !engine.has_image(&image).await? {
+            let path = dir.path.join(STAGED);
+            stage(source, (&image, &config), &layers, &path).await?;
+            engine.load_image(&image, &path).await?;
+        }
+        Ok(image)
+    }
+
+    fn lock_of(&self, key: String) -> Arc<tokio::sync::Mutex<()>> {
+        let mut loading = self.loading.lock().unwrap_or_else(PoisonError::into_inner);
+        loading.retain(|_, lock| lock.strong_count() > 0);
+        let lock = loading.get(&key).and_then(Weak::upgrade).unwrap_or_default();
+        loading.insert(key, Arc::downgrade(&lock));
+        lock
+    }
+
+    fn mark_used(&self, id: &str) -> Result<()> {
+        fs::create_dir_all(&self.dir)
+            .and_then(|()| fs::File::create(self.dir.join(id)))
+            .and_then(|file| file.set_modified(std::time::SystemTime::now()))
+            .map_err(io_error(&self.dir))
+    }
+
+    /// Removes the images that no container has used for a day. Failures are retried next time.
+    pub async fn prune(&self, engine: &dyn Engine, containers: &[ContainerDir]) {
+        for dir in containers {
+            let marked = dir.read::<RootRecord>(ROOT_FILE).and_then(|record| {
+                record.map_or(Ok(()), |record| self.mark_used(&record.image.id))
+            });
+            if marked.is_err() {
+                return;
+            }
+        }
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        let markers: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+        for marker in markers {
+            let id = marker.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            if is_expired(&marker) && engine.remove_image(&name_of(&id)).await.is_ok() {
+                let _ = fs::remove_file(marker);
+            }
+        }
+    }
+}
+
+fn source_name(image: &ContainerImage) -> String {
+    match image {
+        ContainerImage::Registry { reference, .. } => reference.registry.clone(),
+        ContainerImage::Archive { uid, .. } => uid.to_string(),
+    }
+}
+
+fn is_expired(marker: &Path) -> bool {
+    let modified = fs::metadata(marker).and_then(|metadata| metadata.modified());
+    modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > RETENTION))
+}
+
+/// Writes the image to `path` in the format of `docker save`, which both engines load.
+async fn stage(
+    mut source: Source,
+    (image, config): (&Image, &[u8]),
+    layers: &[Descriptor],
+    path: &Path,
+) -> Result<()> {
+    let mut writer = ArchiveWriter::create(path).await?;
+    let names: Vec<String> = (0..layers.len()).map(|n| format!("layer-{n}")).collect();
+    let list = serde_json::json!([
+        {"Config": "config.json", "RepoTags": [image.name()], "Layers": names}
+    ]);
+    writer.add("manifest.json", list.to_string().as_bytes()).await?;
+    writer.add("config.json", config).await?;
+    for (name, layer) in names.iter().zip(layers) {
+        writer.begin(name, layer.size).await?;
+        match &mut source {
+            Source::Registry(repository) => repository.copy_blob(layer, &mut writer).await?,
+            Source::Archive(archive) => archive.copy(layer, &mut writer).await?,
+        }
+        writer.end(layer.size).await?;
+    }
+    writer.finish().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn strings(texts: &[&str]) -> Vec<String> {
+        texts.iter().map(|text| (*text).to_owned()).collect()
+    }
+
+    #[test]
+    fn a_command_replaces_only_the_arguments_of_the_entry_point() {
+        let config = |json| serde_json::from_value::<ImageConfig>(json).unwrap();
+        let nginx = config(serde_json::json!({"Entrypoint": ["/init"], "Cmd": ["nginx"]}));
+        assert_eq!(nginx.argv(&[]).unwrap(), ["/init", "nginx"]);
+        assert_eq!(nginx.argv(&strings(&["sh"])).unwrap(), ["/init", "sh"]);
+        assert!(config(serde_json::json!({"Entrypoint": [""], "Cmd": null})).argv(&[]).is_err());
+    }
+
+    #[test]
+    fn later_variables_replace_earlier_ones() {
+        let merged = ImageConfig::merge_env(&strings(&["A=1", "AB=2", "a.b=x=y", "A="]));
+        assert_eq!(merged, ["AB=2", "a.b=x=y", "A="]);
+    }
+}

@@ -1,0 +1,262 @@
+//! A client for the pull side of the OCI distribution API, with basic and token authentication.
+//!
+//! Users choose the registry. Every request, also to a redirect or a token service, uses verified
+//! TLS unless the node's settings exempt its host, and no response text reaches a user.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_driver::RegistryCredentials;
+use novacron_model::compute::vm::container::ImageReference;
+use novacron_model::{Code, Error, Result};
+use reqwest::header::{ACCEPT, WWW_AUTHENTICATE};
+use reqwest::redirect::Policy;
+use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
+use sha2::{Digest, Sha256};
+use tokio::sync::OnceCell;
+
+use super::archive::ArchiveWriter;
+use super::manifest::{self, DEPTH_MAX, DOCUMENT_MAX, Descriptor, Document, Parts};
+use super::{damaged, hex};
+
+const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
+     application/vnd.oci.image.manifest.v1+json, \
+     application/vnd.docker.distribution.manifest.list.v2+json, \
+     application/vnd.docker.distribution.manifest.v2+json";
+const REDIRECTS_MAX: usize = 5;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const READ_TIMEOUT: Duration = Duration::from_mins(1);
+
+pub struct Registries {
+    /// `HOST:PORT` of the registries that are reached without TLS.
+    insecure: Arc<[String]>,
+    client: OnceCell<Client>,
+}
+
+impl Registries {
+    pub fn new(insecure: Vec<String>) -> Self {
+        Self { insecure: insecure.into(), client: OnceCell::new() }
+    }
+
+    pub async fn open(
+        &self,
+        reference: &ImageReference,
+        credentials: Option<RegistryCredentials>,
+    ) -> Result<Repository> {
+        let insecure = self.insecure.clone();
+        // Building a client reads the host's CA certificates.
+        let build = move || crate::blocking(move || build_client(insecure));
+        let client = self.client.get_or_try_init(build).await?.clone();
+        let host = match reference.registry.as_str() {
+            "docker.io" => "registry-1.docker.io",
+            other => other,
+        };
+        let scheme = if self.insecure.contains(&reference.registry) { "http" } else { "https" };
+        Ok(Repository {
+            client,
+            insecure: self.insecure.clone(),
+            base: format!("{scheme}://{host}/v2/{}", reference.repository),
+            reference: reference.clone(),
+            credentials,
+            authorization: Authorization::Anonymous,
+        })
+    }
+}
+
+fn build_client(insecure: Arc<[String]>) -> Result<Client> {
+    let policy = Policy::custom(move |attempt| {
+        if attempt.previous().len() <= REDIRECTS_MAX && is_allowed(&insecure, attempt.url()) {
+            attempt.follow()
+        } else {
+            attempt.error("it redirects too often, or to an address without TLS")
+        }
+    });
+    Client::builder()
+        .redirect(policy)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .read_timeout(READ_TIMEOUT)
+        .user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION")))
+        .build()
+        .map_err(|error| Error::unavailable(format!("cannot create an HTTPS client: {error}")))
+}
+
+fn is_allowed(insecure: &[String], url: &Url) -> bool {
+    url.scheme() == "https" || insecure.iter().any(|exempt| exempt == url.authority())
+}
+
+enum Authorization {
+    Anonymous,
+    Basic,
+    Bearer(String),
+}
+
+/// A session with one repository of a registry.
+pub struct Repository {
+    client: Client,
+    insecure: Arc<[String]>,
+    base: String,
+    reference: ImageReference,
+    credentials: Option<RegistryCredentials>,
+    authorization: Authorization,
+}
+
+impl Repository {
+    pub async fn describe(&mut self) -> Result<Parts> {
+        let mut version = self.reference.version.clone();
+        for _ in 0..DEPTH_MAX {
+            let bytes = self.document(&format!("manifests/{version}")).await?;
+            if ImageReference::is_digest(&version) {
+                manifest::verify(&bytes, &version)?;
+            }
+            match manifest::parse(&bytes)? {
+                Document::Index(entry) => version = entry.digest,
+                Document::Manifest { config, layers } => {
+                    let bytes = self.document(&format!("blobs/{}", config.digest)).await?;
+                    manifest::verify(&bytes, &config.digest)?;
+                    return Ok((bytes, layers));
+                }
+            }
+        }
+        Err(damaged("its indexes are nested too deeply"))
+    }
+
+    pub async fn copy_blob(&mut self, blob: &Descriptor, to: &mut ArchiveWriter) -> Result<()> {
+        let mut response = self.get(&format!("blobs/{}", blob.digest)).await?;
+        let (mut hash, mut size) = (Sha256::new(), 0);
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.failed(&error))? {
+            size += chunk.len() as u64;
+            if size > blob.size {
+                break;
+            }
+            hash.update(&chunk);
+            to.write(&chunk).await?;
+        }
+        if size != blob.size || format!("sha256:{}", hex(&hash.finalize())) != blob.digest {
+            return Err(damaged(format!("layer {} does not match its digest", blob.digest)));
+        }
+        Ok(())
+    }
+
+    async fn document(&mut self, path: &str) -> Result<Vec<u8>> {
+        let response = self.get(path).await?;
+        self.read(response).await
+    }
+
+    async fn read(&self, mut response: Response) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.failed(&error))? {
+            bytes.extend_from_slice(&chunk);
+            if bytes.len() as u64 > DOCUMENT_MAX {
+                return Err(damaged("a manifest is too large"));
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Authenticates when the registry asks for it, which it does again when a token expires.
+    async fn get(&mut self, path: &str) -> Result<Response> {
+        let mut response = self.send(path).await?;
+        // A challenge from the target of a redirect must not receive the credentials.
+        let is_direct =
+            Url::parse(&self.base).is_ok_and(|base| base.origin() == response.url().origin());
+        if response.status() == StatusCode::UNAUTHORIZED && is_direct {
+            let challenge = response.headers().get(WWW_AUTHENTICATE);
+            let challenge = challenge.and_then(|value| value.to_str().ok()).unwrap_or_default();
+            let challenge = challenge.to_owned();
+            self.authorization = self.authenticate(&challenge).await?;
+            response = self.send(path).await?;
+        }
+        self.check(response)
+    }
+
+    async fn send(&self, path: &str) -> Result<Response> {
+        let request = self.client.get(format!("{}/{path}", self.base));
+        let request = match &self.authorization {
+            Authorization::Anonymous => request,
+            Authorization::Basic => self.with_credentials(request),
+            Authorization::Bearer(token) => request.bearer_auth(token),
+        };
+        request.header(ACCEPT, MANIFEST_TYPES).send().await.map_err(|error| self.failed(&error))
+    }
+
+    fn with_credentials(&self, request: RequestBuilder) -> RequestBuilder {
+        match &self.credentials {
+            Some(it) => request.basic_auth(&it.username, Some(&it.password)),
+            None => request,
+        }
+    }
+
+    async fn authenticate(&self, challenge: &str) -> Result<Authorization> {
+        if !challenge.to_ascii_lowercase().starts_with("bearer") {
+            return Ok(Authorization::Basic);
+        }
+        let refused = |reason: &str| {
+            Error::unavailable(format!("the token service of {} {reason}", self.reference.registry))
+        };
+        let realm = parameter(challenge, "realm").and_then(|realm| Url::parse(realm).ok());
+        let realm = realm.filter(|url| is_allowed(&self.insecure, url));
+        let mut url = realm.ok_or_else(|| refused("has no HTTPS address"))?;
+        let scope = format!("repository:{}:pull", self.reference.repository);
+        url.query_pairs_mut()
+            .append_pair("scope", &scope)
+            .extend_pairs(parameter(challenge, "service").map(|service| ("service", service)));
+        let response = self.with_credentials(self.client.get(url)).send().await;
+        let response = self.check(response.map_err(|error| self.failed(&error))?)?;
+        let body: serde_json::Value =
+            serde_json::from_slice(&self.read(response).await?).unwrap_or_default();
+        let token = body["token"].as_str().or_else(|| body["access_token"].as_str());
+        Ok(Authorization::Bearer(token.ok_or_else(|| refused("sent no token"))?.to_owned()))
+    }
+
+    fn check(&self, response: Response) -> Result<Response> {
+        let image = &self.reference;
+        match response.status() {
+            StatusCode::OK => Ok(response),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                Err(Error::conflict(format!("the registry denied access to image {image}"))
+                    .hint("check the image's name, and the user name and password"))
+            }
+            StatusCode::NOT_FOUND => {
+                Err(Error::new(Code::NotFound, format!("the registry has no image {image}")))
+            }
+            status => Err(Error::unavailable(format!("cannot pull image {image}: HTTP {status}"))),
+        }
+    }
+
+    fn failed(&self, error: &reqwest::Error) -> Error {
+        let mut cause: &dyn std::error::Error = error;
+        while let Some(source) = cause.source() {
+            cause = source;
+        }
+        Error::unavailable(format!("cannot pull image {}: {cause}", self.reference))
+            .hint("a registry without TLS must be in the node's insecure_registries")
+    }
+}
+
+/// The value of a parameter of a `WWW-Authenticate` challenge.
+fn parameter<'a>(challenge: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = challenge.split_once(&format!("{name}="))?;
+    match rest.strip_prefix('"') {
+        Some(quoted) => quoted.split('"').next(),
+        None => rest.split(',').next(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn challenge_parameters_may_contain_commas() {
+        let challenge = r#"Bearer realm="https://a.test/t?x=1,2",scope="r:pull,push",service=hub"#;
+        assert_eq!(parameter(challenge, "realm"), Some("https://a.test/t?x=1,2"));
+        assert_eq!(parameter(challenge, "service"), Some("hub"));
+    }
+
+    #[test]
+    fn plain_http_needs_an_exemption_for_its_port() {
+        let allowed = |url: &str| is_allowed(&["a.test:5000".to_owned()], &url.parse().unwrap());
+        assert!(allowed("https://b.test/") && allowed("http://a.test:5000/token"));
+        assert!(!allowed("http://a.test/") && !allowed("http://a.test:5000@b.test/"));
+    }
+}

@@ -1,0 +1,107 @@
+//! Starts a container: image, volumes, first process, network, and then its program.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use novacron_driver::{Container, ContainerImage, Handle, Machine};
+use novacron_model::compute::vm::GuestAgent;
+use novacron_model::{Error, Result, Time};
+use uuid::Uuid;
+
+use crate::dir::{ROOT_FILE, RUN_FILE, RootRecord, RunRecord};
+use crate::engine::{Launch, Limits};
+use crate::{ContainerDir, ContainerDriver, Image, blocking, image, network, signal, volumes};
+
+impl ContainerDriver {
+    pub(crate) async fn start_container(&self, machine: &Machine) -> Result<Handle> {
+        let missing = || Error::internal(format!("VM \"{}\" is not a container", machine.name));
+        let container = machine.container.as_ref().ok_or_else(missing)?;
+        network::check(machine)?;
+        let dir = self.dir(machine.uid);
+        if dir.path.exists() {
+            // A host reboot or an interrupted start leaves parts of a run behind.
+            self.end_run(&dir).await?;
+        }
+        dir.create()?;
+        let image = self.prepare_root(&dir, container).await?;
+        let _permit = self.starts.acquire().await;
+        let started = self.launch(&dir, machine, container, image).await;
+        if started.is_err()
+            && let Err(error) = self.end_run(&dir).await
+        {
+            tracing::warn!(uid = %dir.uid, %error, "cannot clean up after a failed start");
+        }
+        started
+    }
+
+    /// Keeps the root file system, and with it the version of the image, until the settings change.
+    async fn prepare_root(&self, dir: &ContainerDir, container: &Container) -> Result<Image> {
+        let settings = settings_digest(container);
+        let old: Option<RootRecord> = dir.read(ROOT_FILE)?;
+        if let Some(old) = old.as_ref().filter(|old| old.settings == settings)
+            && self.engine.has_image(&old.image).await?
+        {
+            return Ok(old.image.clone());
+        }
+        let image = self.images.ensure(&*self.engine, &container.image, dir).await?;
+        if old.is_some_and(|old| old.settings != settings || old.image.id != image.id) {
+            self.engine.remove(dir).await?;
+        }
+        let (record, owned) = (RootRecord { settings, image: image.clone() }, dir.clone());
+        blocking(move || owned.write_durably(ROOT_FILE, &record)).await?;
+        Ok(image)
+    }
+
+    async fn launch(
+        &self,
+        dir: &ContainerDir,
+        machine: &Machine,
+        container: &Container,
+        image: Image,
+    ) -> Result<Handle> {
+        let (owned, drives, mounts) =
+            (dir.clone(), machine.drives.clone(), container.mounts.clone());
+        let stop_signal = signal::parse(image.config.stop_signal.as_deref().unwrap_or_default());
+        let launch = Launch {
+            hostname: machine.name.clone(),
+            argv: image.config.argv(&container.command)?,
+            env: image.config.environment(&machine.name, &container.env),
+            image,
+            limits: Limits { cpus: machine.cpus, memory: machine.memory },
+            files: network::write_files(dir, machine, container)?,
+            volumes: blocking(move || volumes::attach_all(&owned, &drives, &mounts)).await?,
+        };
+        let pid = self.engine.create(dir, &launch).await?;
+        let exited = || Error::unavailable("the container exited before its program started");
+        let start_ticks = signal::open(pid)?.ok_or_else(exited)?.start_ticks;
+        let owned = dir.clone();
+        blocking(move || volumes::hand_over(&owned)).await?;
+        let addresses = network::attach(dir, pid, machine, container).await?;
+        let id = Uuid::now_v7().to_string();
+        let opaque = Handle::opaque(self.engine.driver(), machine.uid, machine.epoch, id);
+        let handle = Handle { pid, start_ticks, boot_id: self.boot_id.clone(), ..opaque };
+        let version = format!("{} {}", handle.driver, self.capabilities.version);
+        let info = GuestAgent { version, hostname: launch.hostname, os: String::new(), addresses };
+        let run = RunRecord { handle, started: now(), stop_signal, info };
+        dir.write(RUN_FILE, &run)?;
+        self.engine.release(dir).await?;
+        if machine.paused {
+            self.engine.set_paused(dir, true).await?;
+        }
+        self.watch(&run.handle);
+        Ok(run.handle)
+    }
+}
+
+fn settings_digest(container: &Container) -> String {
+    let source = match &container.image {
+        ContainerImage::Registry { reference, .. } => reference.to_string(),
+        ContainerImage::Archive { uid, .. } => uid.to_string(),
+    };
+    let settings = serde_json::json!([source, container.command, container.env, container.mounts]);
+    image::digest_of(settings.to_string().as_bytes())
+}
+
+fn now() -> Time {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Time(i64::try_from(elapsed.as_millis()).unwrap_or_default())
+}

@@ -1,0 +1,152 @@
+//! A container's volumes: raw disks with ext4, which the engine mounts from loop devices.
+//!
+//! A loop device detaches itself when its mount ends, so it does not outlive the container. All
+//! functions block.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Seek, SeekFrom};
+use std::os::unix::fs::{FileExt, symlink};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use novacron_driver::{Drive, disk_locked};
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Error, Result};
+use novacron_network::namespace::Namespace;
+
+use crate::{ContainerDir, io_error};
+
+/// Prefix of the links to the volumes that may have a loop device.
+const SOURCE: &str = "volume-";
+/// Prefix of the links to loop devices. They exist only until the engine has mounted them, because
+/// a device's number is reused.
+const DEVICE: &str = "device-";
+/// The label of a file system whose root directory is not prepared yet.
+const UNFINISHED: &str = "novacron-new";
+/// Any user of the container may write, and databases require an empty directory.
+const FINISH: &str = "rmdir lost+found\nsif / mode 040777\nssv volume_name novacron\n";
+/// ext4 may leave this much at the end of a disk unused.
+const UNUSED_MAX: u64 = 8 << 20;
+const RELEASE_POLLS: u32 = 200;
+
+/// Prepares the drives, and returns the link to each one's device with its mount point.
+pub(crate) fn attach_all(
+    dir: &ContainerDir,
+    drives: &[Drive],
+    mounts: &BTreeMap<String, String>,
+) -> Result<Vec<(PathBuf, String)>> {
+    let mut attached = Vec::new();
+    for drive in drives {
+        let Some(target) = mounts.get(&drive.serial) else { continue };
+        let path = drive.source.path().filter(|_| drive.format == DiskFormat::Raw);
+        let path = path.ok_or_else(|| {
+            let name = &drive.serial;
+            Error::unsupported(format!("a container cannot mount disk \"{name}\" from its pool"))
+                .hint("use a directory or LVM-thin pool")
+        })?;
+        let link = |prefix: &str, to: &Path| {
+            let link = dir.path.join(format!("{prefix}{}", drive.serial));
+            symlink(to, &link).map_err(io_error(&link)).map(|()| link)
+        };
+        release(path)?;
+        prepare_file_system(path)?;
+        link(SOURCE, path)?;
+        let device = run("losetup", &["--find", "--show"], path, "")?;
+        attached.push((link(DEVICE, Path::new(device.trim()))?, target.clone()));
+    }
+    attached.sort_by(|one, other| one.1.cmp(&other.1));
+    Ok(attached)
+}
+
+/// Ties the loop devices to their mounts. Call it once the engine has mounted them.
+pub(crate) fn hand_over(dir: &ContainerDir) -> Result<()> {
+    for name in dir.names(DEVICE) {
+        run("losetup", &["--detach"], &read_link(dir, &name)?, "")?;
+        dir.remove(&name)?;
+    }
+    Ok(())
+}
+
+/// Returns once no volume of a killed container has a loop device.
+pub(crate) fn release_all(dir: &ContainerDir) -> Result<()> {
+    dir.names(DEVICE).iter().try_for_each(|name| dir.remove(name))?;
+    for name in dir.names(SOURCE) {
+        let source = read_link(dir, &name)?;
+        // Devices that were never handed over do not detach themselves.
+        for line in loop_devices(&source)?.lines() {
+            if let Some((device, "0")) = line.split_once(' ') {
+                run("losetup", &["--detach"], Path::new(device), "")?;
+            }
+        }
+        release(&source)?;
+        dir.remove(&name)?;
+    }
+    Ok(())
+}
+
+/// Waits for the loop devices of a volume to detach themselves.
+fn release(source: &Path) -> Result<()> {
+    for _ in 0..RELEASE_POLLS {
+        if loop_devices(source)?.is_empty() {
+            return Ok(());
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    Err(disk_locked())
+}
+
+/// One line per device: its path, and whether it detaches itself (0 or 1).
+fn loop_devices(source: &Path) -> Result<String> {
+    let options = ["--noheadings", "--raw", "--output", "NAME,AUTOCLEAR", "--associated"];
+    run("losetup", &options, source, "")
+}
+
+fn read_link(dir: &ContainerDir, name: &str) -> Result<PathBuf> {
+    let link = dir.path.join(name);
+    fs::read_link(&link).map_err(io_error(&link))
+}
+
+/// Formats a blank volume, and grows the file system of one that was resized.
+fn prepare_file_system(path: &Path) -> Result<()> {
+    let (superblock, length) = read_superblock(path).map_err(io_error(path))?;
+    let is_blank = superblock.iter().all(|byte| *byte == 0);
+    let mut is_unfinished = superblock[120..].starts_with(UNFINISHED.as_bytes());
+    if is_blank {
+        let options = ["-q", "-F", "-t", "ext4", "-b", "4096", "-m", "0", "-L", UNFINISHED];
+        run("mke2fs", &options, path, "")?;
+        is_unfinished = true;
+    } else if file_system_size(&superblock)?.saturating_add(UNUSED_MAX) < length {
+        // It also fails when it has repaired something; resize2fs refuses what is still damaged.
+        let _ = run("e2fsck", &["-f", "-p"], path, "");
+        run("resize2fs", &[], path, "")?;
+        run("debugfs", &["-w", "-R", "rmdir lost+found"], path, "")?;
+    }
+    if is_unfinished {
+        run("debugfs", &["-w", "-f", "-"], path, FINISH)?;
+    }
+    Ok(())
+}
+
+/// The ext4 superblock, and the size of the disk.
+fn read_superblock(path: &Path) -> io::Result<([u8; 1024], u64)> {
+    let (mut file, mut superblock) = (File::open(path)?, [0; 1024]);
+    file.read_exact_at(&mut superblock, 1024)?;
+    Ok((superblock, file.seek(SeekFrom::End(0))?))
+}
+
+fn file_system_size(superblock: &[u8; 1024]) -> Result<u64> {
+    let field = |at: usize| {
+        u64::from(u32::from_le_bytes(std::array::from_fn(|byte| superblock[at + byte])))
+    };
+    if superblock[56..58] != [0x53, 0xef] {
+        return Err(Error::conflict("a volume of the container holds no ext4 file system"));
+    }
+    let blocks = (field(0x150) << 32) | field(4);
+    Ok(blocks.saturating_mul(1024 << field(24).min(6)))
+}
+
+fn run(program: &str, options: &[&str], path: &Path, input: &str) -> Result<String> {
+    let path = path.to_string_lossy();
+    Namespace::HOST.run(program, &[options, &[&*path]].concat(), input)
+}
