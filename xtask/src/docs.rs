@@ -27,6 +27,7 @@ pub fn run(args: &Args) -> Result<()> {
         ("docs/reference/api.md", api_table(&openapi)?),
         ("docs/reference/cli.md", stdout_of(&novacron, &["reference"])?),
         ("docs/reference/settings.md", settings(&root)?),
+        ("docs/reference/drivers.md", drivers()),
     ];
     let mut stale = Vec::new();
     for (path, generated) in references {
@@ -75,6 +76,14 @@ fn api_table(openapi: &str) -> Result<String> {
         }
     }
     Ok(text)
+}
+
+fn drivers() -> String {
+    let table = novacron_model::compute::driver::markdown();
+    format!(
+        "# Driver capabilities\n\nGenerated from the code. A request that needs a missing \
+         capability is refused. See [Drivers](../drivers.md).\n\n{table}"
+    )
 }
 
 fn settings(root: &Path) -> Result<String> {

@@ -60,15 +60,25 @@ fn cells<T>(columns: &[Column<T>], object: &T, now: Time) -> Vec<String> {
 }
 
 fn render<T>(columns: &[Column<T>], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let mut rows: Vec<Vec<String>> = rows.collect();
+    let mut columns: Vec<&Column<T>> = listed(columns).collect();
+    for n in (0..columns.len()).rev() {
+        if columns[n].usual.is_some_and(|usual| rows.iter().all(|row| row[n] == usual)) {
+            columns.remove(n);
+            for row in &mut rows {
+                row.remove(n);
+            }
+        }
+    }
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_width(WIDTH);
-    table.set_header(listed(columns).map(|column| column.title.to_uppercase()));
+    table.set_header(columns.iter().map(|column| column.title.to_uppercase()));
     for cells in rows {
         let mut row = Row::from(cells.iter().map(|cell| one_line(cell)).collect::<Vec<_>>());
         row.max_height(1);
         table.add_row(row);
     }
-    for (column, shown) in listed(columns).zip(table.column_iter_mut()) {
+    for (column, shown) in columns.iter().zip(table.column_iter_mut()) {
         shown.set_padding((0, 2));
         if column.right_aligned {
             shown.set_cell_alignment(CellAlignment::Right);
@@ -83,7 +93,9 @@ pub fn detail_view<T>(columns: &[Column<T>], object: &T, now: Time) -> String {
     let fields: Vec<(&str, String)> = columns
         .iter()
         .filter(|column| column.detailed)
-        .map(|column| (column.title, column.format(object, now)))
+        .map(|column| (column, column.format(object, now)))
+        .filter(|(column, value)| column.usual != Some(value.as_str()))
+        .map(|(column, value)| (column.title, value))
         .filter(|(_, value)| !value.is_empty() && value != NONE)
         .collect();
     let width = fields.iter().map(|(title, _)| title.len()).max().unwrap_or(0) + 1;

@@ -44,6 +44,8 @@ pub struct Config {
     #[serde(default)]
     pub qemu: Qemu,
     #[serde(default)]
+    pub containers: crate::drivers::ContainerSettings,
+    #[serde(default)]
     pub xen: crate::xen::Settings,
     #[serde(default)]
     pub network: crate::network::Settings,

@@ -1,15 +1,30 @@
 //! Opens the drivers that the settings enable on this host.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use novacron_driver::{Hypervisor, MissingDriver};
+use novacron_driver_container::ContainerDriver;
+use novacron_driver_container::engine::Engine;
+use novacron_driver_containerd::Containerd;
+use novacron_driver_docker::Docker;
 use novacron_driver_qemu::{QemuConfig, QemuHypervisor};
 use novacron_model::compute::driver::Driver;
 use novacron_network::linux::GuestUser;
+use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
 use crate::data_dir::DataDir;
+
+/// The `[containers]` settings.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ContainerSettings {
+    pub containerd: Option<PathBuf>,
+    pub docker: Option<PathBuf>,
+    pub insecure_registries: Vec<String>,
+}
 
 pub struct HostDrivers {
     pub qemu: Arc<dyn Hypervisor>,
@@ -26,6 +41,7 @@ pub async fn open(
 ) -> Result<HostDrivers> {
     let qemu = Arc::new(MissingDriver::new(Driver::Qemu));
     let mut drivers = HostDrivers { qemu, others: Vec::new(), guest_user: None };
+    drivers.others.extend(open_containers(&config.containers, data).await?);
     if !config.qemu.enabled {
         return Ok(drivers);
     }
@@ -45,6 +61,27 @@ pub async fn open(
             return Err(error).context("`novacron doctor` says what to install");
         }
         Err(error) => remarks.push(format!("runs no QEMU VMs: {}", error.message)),
+    }
+    Ok(drivers)
+}
+
+async fn open_containers(
+    settings: &ContainerSettings,
+    data: &DataDir,
+) -> Result<Vec<Arc<dyn Hypervisor>>> {
+    let mut engines: Vec<Arc<dyn Engine>> = Vec::new();
+    if let Some(socket) = &settings.containerd {
+        engines.push(Arc::new(Containerd::new(socket.clone())));
+    }
+    if let Some(socket) = &settings.docker {
+        engines.push(Arc::new(Docker::new(socket.clone())));
+    }
+    let is_root = rustix::process::geteuid().is_root();
+    ensure!(is_root || engines.is_empty(), "[containers] needs a daemon that runs as root");
+    let mut drivers: Vec<Arc<dyn Hypervisor>> = Vec::new();
+    for engine in engines {
+        let insecure = settings.insecure_registries.clone();
+        drivers.push(Arc::new(ContainerDriver::new(engine, data.path(), insecure).await));
     }
     Ok(drivers)
 }

@@ -34,7 +34,11 @@ const GROUPS: &[(&str, &str)] = &[
 const EXAMPLES: &[(&str, &[&str])] = &[
     (
         "launch",
-        &["debian/12 web", "debian/12 web --cpus 2 --memory 4GiB --disk 20GiB --port 8080:80"],
+        &[
+            "debian/12 web",
+            "debian/12 web --cpus 2 --memory 4GiB --disk 20GiB --port 8080:80",
+            "docker.io/library/nginx web --driver containerd --port 8080:80",
+        ],
     ),
     (
         "create",

@@ -72,6 +72,7 @@ pub(crate) const UNPACKED: &str = "unpacked";
 /// The name of the received source file in the staging directory.
 pub(crate) const SOURCE: &str = "source";
 const CD: &str = "cd.iso";
+const CONTAINER: &str = "container.tar";
 
 /// Where an image comes from.
 pub enum Source {

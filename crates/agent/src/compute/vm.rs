@@ -6,6 +6,7 @@
 pub(crate) mod actor;
 pub(crate) mod bridges;
 mod claim;
+mod container;
 mod cpu;
 pub mod decide;
 mod drain;

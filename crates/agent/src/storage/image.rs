@@ -127,6 +127,9 @@ async fn import(
     let Some(imported) = imported else { return Ok(()) };
     let mut content = imported.unwrap_or_else(|error| failed(&error));
     let state = node.store.snapshot();
+    if content.kind == ImageKind::Container && version::active(state.state()) < version::DRIVERS {
+        content = failed(&Error::unsupported("container images need cluster version 4"));
+    }
     if version::active(state.state()) < version::MORE_IMAGE_FORMATS {
         content.format = content.format.filter(|format| format.predates_version_4());
     }

@@ -139,6 +139,8 @@ pub struct ImageFiles {
     pub disks: BTreeMap<Name, BackingImage>,
     /// The file of an ISO: raw, read-only, and not usable as a volume's base.
     pub iso: Option<PathBuf>,
+    /// The tar file of a container image.
+    pub archive: Option<PathBuf>,
     /// The UEFI variables and TPM state of a whole VM.
     pub firmware: Option<PathBuf>,
     pub boot: Boot,

@@ -64,6 +64,10 @@ fn compare(
             {
                 compare(&path, old, new, found);
             }
+            _ if path.ends_with(".container.env") => {
+                let hashed = |value: Option<&Value>| value.map(|list| digest(&list.to_string()));
+                found.push(AuditChange { field: path, before: hashed(old), after: hashed(new) });
+            }
             _ if SENSITIVE_FIELDS.contains(&&**name) => {
                 let hashed = |value: Option<&Value>| value?.as_str().map(digest);
                 found.push(AuditChange { field: path, before: hashed(old), after: hashed(new) });
@@ -98,6 +102,7 @@ fn hash_sensitive_fields(value: &mut Value) {
                     Value::String(text) if SENSITIVE_FIELDS.contains(&&**name) => {
                         *value = digest(text);
                     }
+                    Value::Array(_) if name == "env" => *value = digest(&value.to_string()),
                     _ => hash_sensitive_fields(value),
                 }
             }

@@ -152,7 +152,7 @@ impl Visibility {
             .as_ref()
             .map_or(AccessScope::System, |it| AccessScope::Project(it.as_str()));
         if self.has_permission(kind, "update", scope)
-            || !object.json.get().contains("\"cloud_init\"")
+            || !["\"cloud_init\"", "\"container\""].iter().any(|it| object.json.get().contains(it))
         {
             return Ok(object);
         }
@@ -163,6 +163,10 @@ impl Visibility {
         } else {
             "/spec/cloud_init"
         };
+        // A container's environment often holds passwords, too.
+        if let Some(container) = value.pointer_mut(&path.replace("cloud_init", "container")) {
+            remove(container, "env");
+        }
         if let Some(cloud_init) = value.pointer_mut(path) {
             for field in audit::SENSITIVE_FIELDS {
                 remove(cloud_init, field);

@@ -11,6 +11,7 @@ mod clone;
 mod cloud_init;
 mod columns;
 mod console;
+mod container;
 mod create;
 mod exec;
 mod explain;

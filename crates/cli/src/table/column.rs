@@ -11,6 +11,8 @@ pub struct Column<T> {
     pub(super) listed: bool,
     pub(super) detailed: bool,
     pub(super) right_aligned: bool,
+    /// The column is omitted if all its cells have this value.
+    pub(super) usual: Option<&'static str>,
 }
 
 enum Cell<T> {
@@ -21,12 +23,17 @@ enum Cell<T> {
 
 impl<T> Column<T> {
     const fn of(title: &'static str, cell: Cell<T>) -> Self {
-        Self { title, cell, listed: true, detailed: true, right_aligned: false }
+        Self { title, cell, listed: true, detailed: true, right_aligned: false, usual: None }
     }
 
     /// A column shown in lists and in the detail view.
     pub const fn new(title: &'static str, cell: fn(&T) -> String) -> Self {
         Self::of(title, Cell::Plain(cell))
+    }
+
+    /// Like [`Column::new`], but omitted if every row has the value `usual`.
+    pub const fn unless(title: &'static str, usual: &'static str, cell: fn(&T) -> String) -> Self {
+        Self { usual: Some(usual), ..Self::new(title, cell) }
     }
 
     /// Like [`Column::new`], but right-aligned in lists, for numbers and sizes.

@@ -211,6 +211,8 @@ pub enum ImageKind {
     Bundle,
     /// A CD or DVD image (ISO 9660), stored unchanged. Volumes cannot be created from it.
     Iso,
+    /// An image for a container driver, as a tar file.
+    Container,
 }
 
 /// Format of the source after decompression, detected from its content.
@@ -232,6 +234,8 @@ pub enum ImageFormat {
     Parallels,
     /// An OVF descriptor with its disks.
     Ova,
+    /// A tar archive with an OCI image layout, or from `docker save`.
+    Oci,
 }
 
 impl ImageFormat {

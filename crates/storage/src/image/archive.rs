@@ -21,6 +21,7 @@ use crate::io_error;
 /// The files of an image, by their names in the archive or descriptor.
 pub type Files = BTreeMap<String, PathBuf>;
 
+const CONTAINER_ENTRIES_MAX: usize = 10_000;
 const BLOCK: u64 = 512;
 /// The maximum size of an entry's headers and sparse map, which are held in memory.
 const METADATA_MAX: u64 = 16 << 20;
@@ -34,6 +35,24 @@ pub fn is_bundle(path: &Path) -> Result<bool> {
         let name = entry.path_bytes();
         name.strip_prefix(b"./").unwrap_or(&name) == MANIFEST.as_bytes()
     }))
+}
+
+/// Whether the archive is an OCI image layout, or the output of `docker save`.
+pub fn is_container(path: &Path) -> Result<bool> {
+    let mut archive = Archive::new(File::open(path).map_err(io_error::at(path, "read"))?);
+    let entries = archive.entries_with_seek().map_err(|error| damaged(&error))?;
+    for mut entry in entries.raw(true).take(CONTAINER_ENTRIES_MAX).map_while(io::Result::ok) {
+        let name = String::from_utf8_lossy(&entry.path_bytes()).trim_start_matches("./").to_owned();
+        let mut text = String::new();
+        if name == "manifest.json" {
+            // Text that is not UTF-8 is not such a manifest.
+            let _ = entry.by_ref().take(METADATA_MAX).read_to_string(&mut text);
+        }
+        if name == "oci-layout" || text.contains("\"Layers\"") {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Unpacks the regular files of the archive `from` into the directory `to`.

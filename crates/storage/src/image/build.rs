@@ -18,8 +18,8 @@ use super::ovf::{DiskSource, Ovf};
 use super::record::{self, Disk, Record};
 use super::writeback::BackgroundWriteback;
 use super::{
-    CD, Importer, Progress, ReceivedSource, SOURCE, Staging, UNPACKED, WORK, archive, checksum,
-    extents, extract, report, step,
+    CD, CONTAINER, Importer, Progress, ReceivedSource, SOURCE, Staging, UNPACKED, WORK, archive,
+    checksum, extents, extract, report, step,
 };
 use crate::io_error;
 use crate::qemu_img::{Check, Format};
@@ -64,7 +64,10 @@ impl Importer {
     /// Removes compression, unpacks an archive that is not a bundle, and returns the main file.
     async fn unpack(&self, source: &Path, build: &mut Build<'_>) -> Result<PathBuf> {
         let plain = self.decompress(source, "source", build).await?;
-        if detect::detect(&plain)? != Detected::Bundle || archive::is_bundle(&plain)? {
+        if detect::detect(&plain)? != Detected::Bundle
+            || archive::is_bundle(&plain)?
+            || archive::is_container(&plain)?
+        {
             return Ok(plain);
         }
         step(build.progress, steps::UNPACK);
@@ -94,6 +97,11 @@ impl Importer {
         let detected = detect::detect(main)?;
         record.set_format(detected.format());
         let mut bundle = match detected {
+            Detected::Bundle if archive::is_container(main)? => {
+                keep(main, &build.work.join(CONTAINER))?;
+                record.set_container();
+                return Ok(false);
+            }
             Detected::Bundle => {
                 step(build.progress, steps::UNPACK);
                 bundle::unpack(main, build.work, self.limits.virtual_size).await?

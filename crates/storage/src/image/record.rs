@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::bundle::{self, Bundle};
-use super::{CD, ReceivedSource};
+use super::{CD, CONTAINER, ReceivedSource};
 use crate::{BackingImage, Pool, io_error};
 use novacron_driver::Boot;
 
@@ -48,6 +48,8 @@ pub struct ImageFiles {
     pub machine: Option<ImageMachine>,
     /// The ISO file, which machines use directly.
     pub iso: Option<PathBuf>,
+    /// The tar file of a container image.
+    pub archive: Option<PathBuf>,
     /// The disk or ISO is the unchanged source file. Not recorded by older versions.
     pub unconverted: bool,
     /// The UEFI variables and TPM state of a whole VM.
@@ -185,6 +187,11 @@ impl Record {
         self.kind = ImageKind::Iso;
     }
 
+    pub fn set_container(&mut self) {
+        self.kind = ImageKind::Container;
+        self.set_format(ImageFormat::Oci);
+    }
+
     pub fn write(&self, dir: &Path) -> Result<()> {
         let path = dir.join(FILE);
         let text = serde_json::to_vec(self)
@@ -223,6 +230,7 @@ impl Record {
             disks: disks.into_iter().collect(),
             machine: self.machine,
             iso: (self.kind == ImageKind::Iso).then(|| dir.join(CD)),
+            archive: (self.kind == ImageKind::Container).then(|| dir.join(CONTAINER)),
             unconverted: self.unconverted,
             firmware: Some(dir.join(bundle::FIRMWARE)).filter(|path| path.exists()),
             boot,

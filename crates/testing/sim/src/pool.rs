@@ -157,6 +157,7 @@ impl SimPools {
         let format = match kind {
             ImageKind::Disk => ImageFormat::Qcow2,
             ImageKind::Bundle => ImageFormat::Bundle,
+            ImageKind::Container => ImageFormat::Oci,
             ImageKind::Iso => ImageFormat::Iso,
         };
         let content = ImageContent {
@@ -616,7 +617,7 @@ impl ImageStore for SimPool {
         let dir = self.path.join("images").join(uid.to_string());
         let disk = BackingImage { path: dir.join("disk.qcow2"), format: DiskFormat::Qcow2 };
         let boot = match content.kind {
-            ImageKind::Disk | ImageKind::Iso => Boot::Firmware,
+            ImageKind::Disk | ImageKind::Iso | ImageKind::Container => Boot::Firmware,
             ImageKind::Bundle => Boot::Kernel {
                 kernel: dir.join("kernel"),
                 initrd: Some(dir.join("initrd")),
@@ -627,7 +628,14 @@ impl ImageStore for SimPool {
         let has_disk = content.kind == ImageKind::Disk || content.machine.is_some();
         let names = content.machine.into_iter().flat_map(|machine| machine.disks);
         let disks = names.map(|item| (item.name, disk.clone())).collect();
-        Ok(ImageFiles { disk: has_disk.then_some(disk), disks, iso, firmware: None, boot })
+        Ok(ImageFiles {
+            disk: has_disk.then_some(disk),
+            disks,
+            iso,
+            archive: None,
+            firmware: None,
+            boot,
+        })
     }
 
     async fn read(&self, file: &Path) -> Result<Content> {

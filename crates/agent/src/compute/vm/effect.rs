@@ -134,8 +134,11 @@ async fn press_power_button(context: EffectContext<'_>, how: Stop) -> Result<()>
 
 async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
     let EffectContext { node, key, vm, lease, runtime, .. } = context;
-    let permit = node.starts.acquire().await;
-    let _permit = permit.map_err(|_| Error::unavailable("the agent is shutting down"))?;
+    let shutting_down = || Error::unavailable("the agent is shutting down");
+    // A container may wait long for its registry, so its driver limits its starts itself.
+    let is_container = vm.spec.driver.is_container();
+    let permit = node.starts.acquire().await.map_err(|_| shutting_down())?;
+    let _permit = (!is_container).then_some(permit);
     // A volume's limits may have changed while this actor waited for its lock.
     let state = &node.store.snapshot();
     let machine = machine::build(node, state, key, vm, paused || lease.needed).await?;
@@ -154,7 +157,11 @@ async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
     if vm.spec.driver.is_qemu() {
         context.firmware().seed_from_image().await?;
     }
-    let handle = node.driver(vm).ensure(&machine).await?;
+    let handle = tokio::select! {
+        biased;
+        handle = node.driver(vm).ensure(&machine) => handle?,
+        () = node.shutdown.cancelled(), if is_container => return Err(shutting_down()),
+    };
     if lease.needed
         && let Err(error) =
             register_and_resume(EffectContext { handle: Some(&handle), ..context }, paused).await

@@ -116,6 +116,7 @@ pub(crate) async fn build(
         drives: drives(node, state, key, vm, &vm.spec.disks).await?,
         cdroms: cdroms(node, state, key, vm).await?,
         cidata: cidata(node, key, vm).await?,
+        container: Box::pin(super::container::build(node, state, key, vm)).await?,
         paused,
         ..without_storage(node, state, key, vm)?
     })

@@ -123,7 +123,8 @@ fn check_missing(
 /// Whether a VM that names this image needs its files to boot. For a plain disk image, the VM's
 /// volume is enough.
 fn is_booted(image: &Object<Image>) -> bool {
-    image.status.content.as_ref().is_some_and(|content| content.kind == ImageKind::Bundle)
+    let kind = image.status.content.as_ref().map(|content| content.kind);
+    matches!(kind, Some(ImageKind::Bundle | ImageKind::Container))
 }
 
 fn is_shared(state: &Snapshot, image: &Object<Image>) -> Result<bool> {

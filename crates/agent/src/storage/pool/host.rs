@@ -312,8 +312,8 @@ impl ImageStore for Dir {
             Error::unavailable(format!("the files of image {uid} are missing"))
                 .hint("import the image again")
         })?;
-        let HostFiles { disk, disks, iso, firmware, boot, .. } = files;
-        Ok(ImageFiles { disk, disks, iso, firmware, boot })
+        let HostFiles { disk, disks, iso, archive, firmware, boot, .. } = files;
+        Ok(ImageFiles { disk, disks, iso, archive, firmware, boot })
     }
 
     async fn read(&self, file: &Path) -> Result<Content> {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use novacron_model::compute::vm::{Exit, Firmware, GuestAgent, PortForward, Protocol};
 use novacron_model::{Object, Vm};
 
-use super::{ha, hardware, placement};
+use super::{container, ha, hardware, placement};
 use crate::resource_kind::ResourceKind;
 use crate::table::{Column, NONE, lines, size, text};
 
@@ -18,7 +18,11 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::list_only("Address", endpoint),
     Column::detail("Address", addresses),
     Column::new("Ports", ports),
-    Column::new("Image", |vm| text(&vm.spec.image)),
+    Column::unless("Driver", "qemu", |vm| text(&vm.spec.driver)),
+    Column::new("Image", container::image_column),
+    Column::detail("Command", container::command_column),
+    Column::detail("Environment", container::env_column),
+    Column::detail("Mounts", container::mounts_column),
     Column::new("Node", |vm| text(&vm.status.placement.as_ref().map(|placement| &placement.node))),
     Column::AGE,
     Column::detail("Migrating to", |vm| {

@@ -2,10 +2,12 @@
 
 use clap::{Args, ValueEnum};
 use novacron_model::Bytes;
+use novacron_model::compute::driver::{Capability, Driver};
 use novacron_model::request::PortText;
 use serde_json::{Value, json};
 
 use super::cloud_init::CloudInitArgs;
+use super::container::{self, ContainerArgs, Mount, is_container};
 use super::ha::HaArgs;
 use super::hardware::{self, HardwareArgs};
 use super::placement::PlacementArgs;
@@ -19,7 +21,8 @@ use crate::{output, task};
 
 #[derive(Debug, Clone, Args)]
 pub struct LaunchArgs {
-    /// Image to create the VM from, a catalogue name such as debian/12, or a file to import first
+    /// Image to create the VM from: its name, a catalogue name such as debian/12, a file to import
+    /// first, or for a container a reference such as docker.io/library/nginx
     image: String,
     /// Name of the new VM
     #[arg(value_name = "VM")]
@@ -42,6 +45,9 @@ pub struct CreateArgs {
 
 #[derive(Debug, Clone, Default, Args)]
 struct SpecArgs {
+    /// Driver that runs the VM: qemu, containerd, docker, xen, vsphere or hyperv [default: qemu]
+    #[arg(long, value_parser = typed::<Driver>)]
+    driver: Option<Driver>,
     /// Number of virtual CPUs [default: 2]
     #[arg(long, value_name = "N")]
     cpus: Option<u32>,
@@ -57,6 +63,9 @@ struct SpecArgs {
     /// Existing volume to attach; may be repeated
     #[arg(long = "volume", value_name = "VOLUME")]
     volumes: Vec<String>,
+    /// New volume of a container (NAME:PATH, or NAME:PATH:SIZE; 10GiB by default); may be repeated
+    #[arg(long = "mount", value_name = "MOUNT", value_parser = container::mount)]
+    mounts: Vec<Mount>,
     /// Forward a host port to the guest ([ADDR:]HOST:GUEST[/udp]); may be repeated
     #[arg(long = "port", value_name = "PORTS", value_parser = typed::<PortText>)]
     ports: Vec<PortText>,
@@ -80,6 +89,8 @@ struct SpecArgs {
     placement: PlacementArgs,
     #[command(flatten)]
     guest: GuestArgs,
+    #[command(flatten)]
+    container: ContainerArgs,
 }
 
 /// The cloud-init settings for the guest's first boot.
@@ -111,25 +122,32 @@ impl Restart {
 
 pub async fn launch(session: &Session, args: &LaunchArgs) -> Result<()> {
     let mut spec = spec(Some(&args.image), &args.spec)?;
-    import_image_file(session, &mut spec).await?;
+    resolve_image(session, args.spec.driver, &mut spec).await?;
     spec["run"] = json!("running");
     create_vm(session, &args.name, &args.spec, spec, "is running").await?;
     if session.is_table() && !args.spec.wait.no_wait {
-        output::note(format!("`novacron console {}` opens its serial console", args.name));
+        let driver = args.spec.driver.unwrap_or_default();
+        if driver.supports(Capability::Console) {
+            output::note(format!("`novacron console {}` opens its serial console", args.name));
+        } else if driver.supports(Capability::Logs) {
+            output::note(format!("`novacron logs {}` shows its output", args.name));
+        }
     }
     Ok(())
 }
 
 pub async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     let mut spec = spec(args.image.as_deref(), &args.spec)?;
-    import_image_file(session, &mut spec).await?;
+    resolve_image(session, args.spec.driver, &mut spec).await?;
     create_vm(session, &args.name, &args.spec, spec, "created").await
 }
 
 /// Replaces an image that is given as a file or a URL with the name of its import.
-async fn import_image_file(session: &Session, spec: &mut Value) -> Result<()> {
+async fn resolve_image(session: &Session, driver: Option<Driver>, spec: &mut Value) -> Result<()> {
     if let Some(source) = spec["image"].as_str().filter(|source| is_image_file(source)) {
         spec["image"] = json!(crate::storage::image::ensure_imported(session, source).await?);
+    } else if is_container(driver) {
+        container::resolve_image(session, spec).await?;
     }
     Ok(())
 }
@@ -182,23 +200,31 @@ fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
     args.ha.put(&mut spec);
     args.hardware.put(&mut spec);
     args.placement.put(&mut spec, None);
-    put(&mut spec, "disks", disks(args));
+    put(&mut spec, "driver", args.driver.map(Driver::as_str));
+    let mut settings = args.container.settings()?;
+    let (mut all_disks, mounts) = container::disks(&args.mounts, args.pool.as_deref());
+    all_disks.extend(disks(args));
+    put(&mut settings, "mounts", (!mounts.is_empty()).then_some(mounts));
+    put(&mut spec, "container", (settings != json!({})).then_some(settings));
+    put(&mut spec, "disks", (!all_disks.is_empty()).then_some(all_disks));
+    let adds_keys =
+        image.is_some() && args.driver.unwrap_or_default().supports(Capability::CloudInit);
     put(&mut spec, "nics", nics(args)?);
-    put(&mut spec, "cloud_init", cloud_init(image.is_some(), &args.guest)?);
+    put(&mut spec, "cloud_init", cloud_init(adds_keys, &args.guest)?);
     Ok(spec)
 }
 
 /// The disks given by flags. The server adds a root disk itself if the image contains one.
-fn disks(args: &SpecArgs) -> Option<Vec<Value>> {
+fn disks(args: &SpecArgs) -> Vec<Value> {
     let mut disks = Vec::new();
-    if args.disk.is_some() || args.pool.is_some() {
+    if args.disk.is_some() || (args.pool.is_some() && !is_container(args.driver)) {
         let mut root = json!({"name": "root"});
         put(&mut root, "size", args.disk.map(|size| size.0));
         put(&mut root, "pool", args.pool.as_deref());
         disks.push(root);
     }
     disks.extend(args.volumes.iter().map(|volume| json!({"name": volume, "volume": volume})));
-    (!disks.is_empty()).then_some(disks)
+    disks
 }
 
 fn nics(args: &SpecArgs) -> Result<Option<Value>> {

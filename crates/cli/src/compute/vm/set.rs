@@ -10,6 +10,7 @@ use novacron_model::{Bytes, Object, Vm};
 use serde_json::{Value, json};
 
 use super::cloud_init::CloudInitArgs;
+use super::container::ContainerArgs;
 use super::ha::HaArgs;
 use super::{NOUN, create, hardware, placement};
 use crate::args::{LabelArgs, memory_size, put, typed, whole_mib};
@@ -79,6 +80,11 @@ pub struct SetArgs {
     labels: LabelArgs,
     #[command(flatten)]
     cloud_init: CloudInitArgs,
+    /// Another image in a registry; the container gets a new root file system when it restarts
+    #[arg(long, value_name = "REFERENCE", help_heading = "Container")]
+    image: Option<String>,
+    #[command(flatten)]
+    container: ContainerArgs,
 }
 
 pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
@@ -95,6 +101,8 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     let cloud_init = args.cloud_init.settings(Vec::new())?;
     let changes_cloud_init = cloud_init.is_some();
     put(&mut spec, "cloud_init", cloud_init);
+    let container = args.container.patch(session, &args.name, args.image.as_deref()).await?;
+    put(&mut spec, "container", container);
     if args.no_devices {
         spec["devices"] = json!([]);
     }

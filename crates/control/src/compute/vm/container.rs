@@ -1,8 +1,10 @@
 //! Admission of `spec.container`.
 
+use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::VmSpec;
 use novacron_model::compute::vm::container::{ContainerSpec, ImageReference};
-use novacron_model::{Error, Result, Secret};
+use novacron_model::storage::image::{ImageKind, ImageState};
+use novacron_model::{Error, Image, Object, Result, Secret};
 
 use crate::admission::Request;
 
@@ -44,6 +46,19 @@ pub(super) fn check(
     let (password, stored) = (container.password.take(), stored_password.cloned());
     container.password = request.secret("spec.container.password", password, stored)?;
     check_credentials(container)
+}
+
+/// Checks that an imported image is of the kind that the driver runs.
+pub(super) fn check_image(driver: Driver, image: &Object<Image>) -> Result<()> {
+    let content = image.status.content.as_ref().filter(|_| image.status.state == ImageState::Ready);
+    let is_container = content.is_some_and(|content| content.kind == ImageKind::Container);
+    let (problem, hint) = match (driver.is_container(), is_container) {
+        (true, false) => ("is not a container image", "import the output of `docker save`"),
+        (false, true) => ("is a container image", "use --driver containerd or --driver docker"),
+        _ => return Ok(()),
+    };
+    let message = format!("driver {driver} cannot run image \"{}\": it {problem}", image.name());
+    Err(Error::invalid("spec.image", message).hint(hint))
 }
 
 /// The password that an update may keep: it is never sent to another registry.

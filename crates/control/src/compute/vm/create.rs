@@ -35,6 +35,7 @@ pub(crate) fn create_with_secrets(
     let image = resolve_image(request, &mut txn, &project, &mut spec)?;
     if let Some(image) = &image {
         volume::refuse_iso(image, "spec.image")?;
+        container::check_image(spec.driver, image)?;
         if let Some(cloud_init) = &mut spec.cloud_init {
             super::guest_agent::apply_default(request.state, image, cloud_init);
         }

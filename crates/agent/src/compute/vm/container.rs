@@ -1,0 +1,74 @@
+//! Resolves the container settings of a VM for its driver.
+
+use std::collections::BTreeMap;
+
+use novacron_driver::{Container, ContainerImage, NicAddress, RegistryCredentials};
+use novacron_model::compute::vm::ContainerSpec;
+use novacron_model::network::{DEFAULT_MTU, PORT_VM_INDEX};
+use novacron_model::{Error, Image, Network, Object, Port, Result, Vm};
+use novacron_store::{Key, Snapshot, object};
+
+use crate::node::{Node, project_of};
+
+/// `None` if the VM is not a container.
+pub(super) async fn build(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    vm: &Object<Vm>,
+) -> Result<Option<Container>> {
+    let Some(spec) = &vm.spec.container else { return Ok(None) };
+    let image = match &vm.spec.image {
+        Some(name) => imported_image(node, state, key, name.as_str()).await?,
+        None => registry_image(node, key, spec).await?,
+    };
+    let mounts = spec.mounts.iter().map(|mount| (mount.disk.to_string(), mount.path.clone()));
+    Ok(Some(Container {
+        image,
+        command: spec.command.clone(),
+        env: spec.env.clone(),
+        mounts: mounts.collect(),
+        addresses: addresses(state, key, vm)?,
+    }))
+}
+
+async fn imported_image(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    name: &str,
+) -> Result<ContainerImage> {
+    let image = object::expect::<Image>(state, Some(project_of(key)?), name)?;
+    let pool = node.pool(state, image.spec.pool.as_str()).await?;
+    let files = pool.require_images()?.image(image.meta.uid).await?;
+    let wrong_kind = || Error::conflict(format!("image \"{name}\" is not a container image"));
+    Ok(ContainerImage::Archive { uid: image.meta.uid, path: files.archive.ok_or_else(wrong_kind)? })
+}
+
+async fn registry_image(node: &Node, key: &Key, spec: &ContainerSpec) -> Result<ContainerImage> {
+    let reference = spec.image.as_deref().unwrap_or_default().parse()?;
+    let credentials = match (&spec.username, &spec.password) {
+        (Some(username), Some(secret)) => {
+            let password = node.config.secrets.open(key, secret).await?;
+            Some(RegistryCredentials { username: username.clone(), password })
+        }
+        _ => None,
+    };
+    Ok(ContainerImage::Registry { reference, credentials })
+}
+
+/// The addresses of the VM's ports on managed networks.
+fn addresses(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<BTreeMap<usize, NicAddress>> {
+    let mut all = BTreeMap::new();
+    for port in object::indexed::<Port>(state, PORT_VM_INDEX, &vm.meta.uid.to_string()) {
+        let (name, port) = (port.spec.network.clone(), port.spec);
+        let network = object::expect::<Network>(state, Some(project_of(key)?), name.as_str())?.spec;
+        if let (Some(ipv4), Some(subnet), Ok(nic)) =
+            (port.ipv4, network.subnet, usize::try_from(port.nic))
+        {
+            let (mtu, domain) = (network.mtu.unwrap_or(DEFAULT_MTU), format!("{name}.internal"));
+            all.insert(nic, NicAddress { ipv4, subnet, ipv6: port.ipv6, mtu, domain });
+        }
+    }
+    Ok(all)
+}

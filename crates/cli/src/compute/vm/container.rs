@@ -1,0 +1,168 @@
+//! The flags of `launch`, `create` and `set` that describe a container.
+
+use clap::Args;
+use novacron_model::compute::driver::Driver;
+use novacron_model::{Bytes, Name, Object, Vm};
+use serde_json::{Value, json};
+
+use crate::args::{put, storage_size};
+use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::session::Session;
+use crate::table::{lines, text};
+use crate::{input, prompt};
+
+const DEFAULT_VOLUME: Bytes = Bytes::gib(10);
+
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Container")]
+pub struct ContainerArgs {
+    /// Environment variable (NAME=value); may be repeated
+    #[arg(long, value_name = "VARIABLE")]
+    env: Vec<String>,
+    /// User name for the image's registry
+    #[arg(long, value_name = "NAME", requires = "registry_password_stdin")]
+    registry_user: Option<String>,
+    /// Read the registry's password or access token from stdin
+    #[arg(long, requires = "registry_user")]
+    registry_password_stdin: bool,
+    /// Command that replaces the image's; the image's entry point receives it as arguments
+    #[arg(last = true, value_name = "COMMAND")]
+    container_command: Vec<String>,
+}
+
+impl ContainerArgs {
+    /// The given fields of `spec.container`.
+    pub fn settings(&self) -> Result<Value> {
+        let mut settings = json!({});
+        for (field, list) in [("env", &self.env), ("command", &self.container_command)] {
+            put(&mut settings, field, (!list.is_empty()).then(|| list.clone()));
+        }
+        put(&mut settings, "username", self.registry_user.as_deref());
+        if self.registry_password_stdin {
+            input::claim_stdin()?;
+            settings["password"] = prompt::secret_from_stdin("registry password")?.into();
+        }
+        Ok(settings)
+    }
+
+    /// The merge patch for `spec.container`, if any flag is given. Variables are added to the
+    /// current ones, and one without a value is removed.
+    pub async fn patch(
+        &self,
+        session: &Session,
+        name: &str,
+        image: Option<&str>,
+    ) -> Result<Option<Value>> {
+        let mut patch = self.settings()?;
+        put(&mut patch, "image", image);
+        if !self.env.is_empty() {
+            let current = session.get(&super::NOUN, name).await?.spec.container;
+            patch["env"] = json!(merge_env(current.unwrap_or_default().env, &self.env));
+        }
+        Ok(Some(patch).filter(|patch| *patch != json!({})))
+    }
+}
+
+fn merge_env(mut current: Vec<String>, changes: &[String]) -> Vec<String> {
+    for change in changes {
+        current.retain(|pair| pair.split('=').next() != change.split('=').next());
+        current.extend(change.contains('=').then(|| change.clone()));
+    }
+    current
+}
+
+/// A new volume with its mount point.
+#[derive(Debug, Clone)]
+pub struct Mount {
+    disk: String,
+    path: String,
+    size: Bytes,
+}
+
+/// Parses `NAME:PATH[:SIZE]`.
+pub fn mount(text: &str) -> Result<Mount, String> {
+    let mut parts = text.splitn(3, ':');
+    let (disk, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    if Name::new(disk).is_err() || !path.starts_with('/') {
+        return Err(
+            "write NAME:PATH[:SIZE], as in data:/srv:5GiB; host paths cannot be mounted".into()
+        );
+    }
+    let size = parts.next().map_or(Ok(DEFAULT_VOLUME), storage_size)?;
+    Ok(Mount { disk: disk.to_owned(), path: path.to_owned(), size })
+}
+
+/// The disks of these mounts, and the entries of `spec.container.mounts`.
+pub fn disks(mounts: &[Mount], pool: Option<&str>) -> (Vec<Value>, Vec<Value>) {
+    let entries = mounts.iter().map(|mount| {
+        let mut disk = json!({"name": mount.disk, "size": mount.size.0});
+        put(&mut disk, "pool", pool);
+        (disk, json!({"disk": mount.disk, "path": mount.path}))
+    });
+    entries.unzip()
+}
+
+/// Moves a container's `spec.image` to `spec.container.image`, unless the project has an image of
+/// that name.
+pub async fn resolve_image(session: &Session, spec: &mut Value) -> Result<()> {
+    let Some(image) = spec["image"].as_str().map(str::to_owned) else {
+        return Err(Failure::usage("a container needs an image").hint("give one with --image"));
+    };
+    if Name::new(image.as_str()).is_ok() {
+        match session.read(&crate::storage::image::NOUN, &image).await {
+            Ok(_) => return Ok(()),
+            Err(failure) if failure.exit == NOT_FOUND => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    spec["container"]["image"] = image.into();
+    if let Some(fields) = spec.as_object_mut() {
+        fields.remove("image");
+    }
+    Ok(())
+}
+
+pub fn is_container(driver: Option<Driver>) -> bool {
+    driver.is_some_and(Driver::is_container)
+}
+
+/// The VM's image, without the default registry.
+pub fn image_column(vm: &Object<Vm>) -> String {
+    match vm.spec.container.as_ref().and_then(|container| container.image.as_deref()) {
+        Some(image) => image.trim_start_matches("docker.io/library/").to_owned(),
+        None => text(&vm.spec.image),
+    }
+}
+
+pub fn command_column(vm: &Object<Vm>) -> String {
+    vm.spec.container.as_ref().map(|container| container.command.join(" ")).unwrap_or_default()
+}
+
+/// Only the names, because the values may be passwords.
+pub fn env_column(vm: &Object<Vm>) -> String {
+    let pairs = vm.spec.container.iter().flat_map(|container| &container.env);
+    text(&pairs.filter_map(|pair| pair.split('=').next()).collect::<Vec<_>>())
+}
+
+pub fn mounts_column(vm: &Object<Vm>) -> String {
+    let mounts = vm.spec.container.iter().flat_map(|container| &container.mounts);
+    lines(mounts.map(|mount| format!("{} at {}", mount.disk, mount.path)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_path_is_not_a_mount() {
+        assert_eq!(mount("data:/srv:1GiB").unwrap().size, Bytes::gib(1));
+        assert!(mount("/etc:/host").is_err() && mount("data").is_err());
+    }
+
+    #[test]
+    fn set_adds_replaces_and_removes_variables() {
+        let strings = |texts: &[&str]| texts.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>();
+        let merged = merge_env(strings(&["A=1", "B=2", "C=3"]), &strings(&["A=4", "B", "D="]));
+        assert_eq!(merged, ["C=3", "A=4", "D="]);
+    }
+}
