@@ -1,5 +1,6 @@
-//! What the nested test host needs to run Xen: a directory with the hypervisor (`xen`), the files
-//! of its tools (`root`), and a small guest, both as a bundle (`guest.tar`) and unpacked (`guest`).
+//! What the nested test host needs to run Xen: a directory with the hypervisor (`xen`), its tools
+//! (`tools.tar`), and a small guest, both as a bundle (`guest.tar`) and unpacked (`guest`). Dom0
+//! boots the guest's kernel too.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +20,7 @@ const MODULES: [&str; 2] = ["block/xen-blkfront.ko", "net/xen-netfront.ko"];
 
 const MANIFEST: &str = r#"format = 1
 os = "Xen test guest (Debian kernel, busybox)"
-kernel = "vmlinuz"
+kernel = "vmlinux"
 initrd = "initrd"
 cmdline = "quiet mitigations=off"
 "#;
@@ -30,13 +31,15 @@ pub fn recipe() -> Vec<&'static str> {
 }
 
 pub fn build(work: &Path, out: &Path) -> Result<()> {
-    let root = out.join("root");
+    let root = work.join("root");
     // The test host runs on this machine's root file system, which has the other libraries.
     let mut packages = apt::closure(&TOOLS)?;
     packages.retain(|name| name.starts_with("lib") && !is_installed(name));
     packages.extend(TOOLS.into_iter().chain(OTHER_PACKAGES).map(String::from));
     apt::unpack(&packages, &work.join("debs"), &root)?;
     run::remove_tree(&root.join("usr/share"))?;
+    fs::create_dir(out)?;
+    archive(&root, &["etc", "usr"], &out.join("tools.tar"))?;
 
     let hypervisor = root.join("boot/xen-4.17-amd64");
     run::run(Command::new("gzip").arg("-d").arg(root.join("boot/xen-4.17-amd64.gz")))?;
@@ -71,8 +74,25 @@ fn build_guest(work: &Path, out: &Path) -> Result<()> {
     fs::create_dir(&guest)?;
     fs::write(guest.join("image.toml"), MANIFEST)?;
     fs::write(guest.join("initrd"), initrd.finish())?;
-    fs::copy(kernel.join("vmlinuz"), guest.join("vmlinuz"))?;
-    let mut tar = Command::new("tar");
-    tar.arg("-C").arg(&guest).arg("-cf").arg(out.join("guest.tar"));
-    run::run(tar.args(["image.toml", "vmlinuz", "initrd"]))
+    decompress_kernel(&kernel.join("vmlinuz"), &guest)?;
+    archive(&guest, &["image.toml", "vmlinux", "initrd"], &out.join("guest.tar"))
+}
+
+/// Writes `vmlinux`. Under emulation, Xen needs half a minute to decompress a kernel itself. The
+/// offsets are those of the x86 boot protocol.
+fn decompress_kernel(image: &Path, dir: &Path) -> Result<()> {
+    let image = fs::read(image)?;
+    let number = |at: usize| -> Result<usize> {
+        let bytes = image.get(at..at + 4).context("the kernel is truncated")?;
+        Ok(u32::from_le_bytes(bytes.try_into()?).try_into()?)
+    };
+    let start = (number(0x1f1)? % 256 + 1) * 512 + number(0x248)?;
+    let payload = image.get(start..start + number(0x24c)?).context("the kernel is truncated")?;
+    fs::write(dir.join("vmlinux.xz"), payload)?;
+    run::run(Command::new("xz").args(["-d", "--single-stream"]).arg(dir.join("vmlinux.xz")))?;
+    Ok(fs::remove_file(dir.join("vmlinux.xz"))?)
+}
+
+fn archive(dir: &Path, names: &[&str], out: &Path) -> Result<()> {
+    run::run(Command::new("tar").arg("-C").arg(dir).arg("-cf").arg(out).args(names))
 }

@@ -191,7 +191,8 @@ mod tests {
     #[test]
     fn a_path_is_the_last_part_of_a_disk() {
         let text = config("").render().unwrap();
-        let disk = "vdev=xvda,format=raw,access=ro,backendtype=qdisk,target=/a,access=rw";
+        let disk =
+            "vdev=xvda,format=raw,access=ro,devtype=cdrom,backendtype=qdisk,target=/a,access=rw";
         assert!(text.contains(&format!("disk = [\"{disk}\"]\n")), "{text}");
         assert!(text.contains("cap = 200\n") && text.contains("maxmem = 1024\n"), "{text}");
     }

@@ -11,6 +11,9 @@ use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Error, Result};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::xl;
 
 /// The limit of the qcow2 format.
 const MAX_BACKING_NAME: u32 = 1023;
@@ -43,13 +46,48 @@ impl Disk {
     /// The disk in the syntax of xl-disk-configuration(5), where `target` extends to the end.
     pub fn spec(&self, letter: char) -> String {
         let format = if self.format == DiskFormat::Qcow2 { "qcow2" } else { "raw" };
-        let access = if self.read_only { "ro" } else { "rw" };
+        let access = match (self.read_only, self.is_file) {
+            (false, _) => "rw",
+            // QEMU 7.2 serves a read-only file only as a CD-ROM.
+            (true, true) => "ro,devtype=cdrom",
+            (true, false) => "ro",
+        };
         let backend = if self.is_file { "qdisk" } else { "phy" };
         let path = self.path.display();
         format!(
             "vdev=xvd{letter},format={format},access={access},backendtype={backend},target={path}"
         )
     }
+}
+
+/// Waits until the QEMU of a new domain has opened all disk files, and returns its process ID.
+/// `xl create` also succeeds if it cannot open one.
+pub async fn wait_for_backend(uid: Uuid, domain: u32, disks: &[Disk]) -> Result<Option<u32>> {
+    let mut has_backend = false;
+    for (index, disk) in (0_u32..).zip(disks) {
+        if !disk.is_file {
+            continue;
+        }
+        has_backend = true;
+        let device = device_number(index);
+        let key = format!("/local/domain/0/backend/qdisk/{domain}/{device}/hotplug-status");
+        if xl::wait_for_key(&key).await.is_err() {
+            let log = std::fs::read(format!("/var/log/xen/qemu-dm-novacron-{uid}.log"));
+            let reason = xl::failure_reason(&log.unwrap_or_default());
+            let path = disk.path.display();
+            return Err(Error::conflict(format!("Xen cannot open disk {path}: {reason}")));
+        }
+    }
+    if !has_backend {
+        return Ok(None);
+    }
+    let key = format!("/local/domain/{domain}/image/device-model-pid");
+    Ok(xl::read_store(&key).await?.parse().ok())
+}
+
+/// The number of the disk `xvda`, `xvdb` and so on, as in xen-vbd-interface(7).
+fn device_number(index: u32) -> u32 {
+    if index < 16 { (202 << 8) | (index << 4) } else { (1 << 28) | (index << 8) }
 }
 
 /// Xen opens the backing file that a qcow2 header names and cannot be given another. This checks

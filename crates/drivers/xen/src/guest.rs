@@ -8,7 +8,6 @@
 //! domain without a record belongs to the host's administrator and is never changed.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use novacron_driver::{GuestEvent, Handle, Observed, Phase, not_running};
 use novacron_model::{Error, Result};
@@ -17,13 +16,10 @@ use uuid::Uuid;
 
 use crate::config::GuestType;
 use crate::console::Console;
+use crate::disk;
 use crate::network::Networks;
 use crate::run_dir::{Record, RunDir};
 use crate::xl::{self, Domain, DomainState};
-
-/// How long `xenconsoled` may take to notice a new domain.
-const CONSOLE_ATTEMPTS: u32 = 100;
-const CONSOLE_RETRY: Duration = Duration::from_millis(100);
 
 pub struct Guest {
     uid: Uuid,
@@ -47,7 +43,8 @@ impl Run {
     }
 
     fn phase_of(&self, domain: &Domain) -> (Phase, Option<&'static str>) {
-        let has_exited = |pid: u32| !Path::new(&format!("/proc/{pid}")).exists();
+        // A zombie has no executable.
+        let has_exited = |pid: u32| std::fs::read_link(format!("/proc/{pid}/exe")).is_err();
         match domain.state {
             DomainState::PoweredOff => (Phase::ShutDown, Some("the guest has powered off")),
             DomainState::Crashed => (Phase::Crashed, Some("the guest has crashed")),
@@ -107,7 +104,7 @@ impl Guest {
             return Ok(None);
         };
         if !run.console.is_attached() {
-            let tty = console_tty(domain.id).await;
+            let tty = xl::read_store(&console_key(domain.id)).await.map(PathBuf::from);
             if let Err(error) = tty.and_then(|tty| run.console.attach(&tty, self.dir.clone())) {
                 tracing::debug!(uid = %self.uid, %error, "cannot open a Xen console");
             }
@@ -153,11 +150,11 @@ impl Guest {
         let vanished = || Error::unavailable("the domain disappeared right after it was created");
         let domain = xl::domain(uid).await?.ok_or_else(vanished)?.id;
         networks.connect(uid, domain, &config.nics).await?;
-        if config.disks.iter().any(|disk| disk.is_file) {
-            let key = format!("/local/domain/{domain}/image/device-model-pid");
-            run.record.backend_pid = xl::read_store(&key).await?.parse().ok();
-        }
-        run.console.attach(&wait_for_console(domain).await?, dir.clone())?;
+        run.record.backend_pid = disk::wait_for_backend(uid, domain, &config.disks).await?;
+        let tty = xl::wait_for_key(&console_key(domain)).await.map_err(|_| {
+            Error::unavailable("the domain has no console").hint("start xenconsoled on the node")
+        })?;
+        run.console.attach(Path::new(&tty), dir.clone())?;
         run.record.is_complete = true;
         dir.save(&run.record)?;
         run.phase = if paused { Phase::Paused } else { Phase::Running };
@@ -189,21 +186,7 @@ async fn destroy_domain(uid: Uuid) -> Result<()> {
     if xl::domain(uid).await?.is_some() { Err(error) } else { Ok(()) }
 }
 
-/// The guest cannot write this key.
-async fn console_tty(domain: u32) -> Result<PathBuf> {
-    let tty = xl::read_store(&format!("/local/domain/{domain}/console/tty")).await?;
-    if tty.starts_with("/dev/pts/") {
-        return Ok(tty.into());
-    }
-    Err(Error::unavailable("the domain has no console").hint("start xenconsoled on the node"))
-}
-
-async fn wait_for_console(domain: u32) -> Result<PathBuf> {
-    for _ in 1..CONSOLE_ATTEMPTS {
-        if let Ok(tty) = console_tty(domain).await {
-            return Ok(tty);
-        }
-        tokio::time::sleep(CONSOLE_RETRY).await;
-    }
-    console_tty(domain).await
+/// The key with the path of a domain's terminal. The guest cannot write it.
+fn console_key(domain: u32) -> String {
+    format!("/local/domain/{domain}/console/tty")
 }

@@ -8,10 +8,13 @@ use std::time::Duration;
 use novacron_model::{Bytes, Code, Error, Result};
 use novacron_network::namespace::find_program;
 use tokio::process::Command;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 /// Longer than the timeouts of `xl` itself, whose errors are more specific.
 const TIMEOUT: Duration = Duration::from_mins(3);
+const BACKEND_TIMEOUT: Duration = Duration::from_secs(20);
+const BACKEND_POLL: Duration = Duration::from_millis(100);
 
 /// The facts of `xl info`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,6 +93,18 @@ pub async fn read_store(key: &str) -> Result<String> {
     Ok(run_program("xenstore-read", &[key]).await?.trim().to_owned())
 }
 
+/// Reads a key that a back end writes shortly after a domain is created.
+pub async fn wait_for_key(key: &str) -> Result<String> {
+    let deadline = Instant::now() + BACKEND_TIMEOUT;
+    loop {
+        match read_store(key).await {
+            Ok(value) if !value.is_empty() => return Ok(value),
+            _ if Instant::now() < deadline => tokio::time::sleep(BACKEND_POLL).await,
+            _ => return Err(Error::new(Code::Timeout, format!("xenstore has no key {key}"))),
+        }
+    }
+}
+
 pub async fn write_store(key: &str, value: &str) -> Result<()> {
     run_program("xenstore-write", &[key, value]).await.map(drop)
 }
@@ -124,7 +139,7 @@ async fn with_timeout<T>(shown: &str, work: impl Future<Output = std::io::Result
 }
 
 /// The first error that `xl` printed. Later ones describe its cleanup.
-fn failure_reason(output: &[u8]) -> String {
+pub fn failure_reason(output: &[u8]) -> String {
     let output = String::from_utf8_lossy(output);
     let mut lines = output.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.clone().find(|line| line.contains("error")).or_else(|| lines.next());

@@ -71,7 +71,7 @@ impl Fixture for Dom0 {
             cells: Vec::new(),
             affinity: None,
             boot: Boot::Kernel {
-                kernel: self.guest.join("vmlinuz"),
+                kernel: self.guest.join("vmlinux"),
                 initrd: Some(self.guest.join("initrd")),
                 cmdline: "quiet mitigations=off".to_owned(),
             },

@@ -98,10 +98,11 @@ fn command(config: &TestHostConfig) -> Result<Command> {
     qemu.args(["-machine", "q35", "-accel", "tcg", "-cpu", "max"]);
     qemu.args(["-smp", &config.cpus.to_string(), "-m", &config.memory_mib.to_string()]);
     if let Some(xen) = &config.xen {
-        qemu.arg("-kernel").arg(xen.canonicalize()?.join("xen"));
+        let xen = xen.canonicalize()?;
+        qemu.arg("-kernel").arg(xen.join("xen"));
         let memory = config.memory_mib / 2;
         qemu.args(["-append", &format!("{XEN_ARGS} dom0_mem={memory}M,max:{memory}M")]);
-        qemu.args(["-initrd", &dom0_modules(config, &kernel)]);
+        qemu.args(["-initrd", &dom0_modules(config, &xen, &kernel)]);
     } else {
         qemu.arg("-kernel").arg(kernel.join("vmlinuz")).arg("-initrd").arg(kernel.join("initrd"));
         qemu.args(["-append", &kernel_args(config)]);
@@ -123,13 +124,13 @@ fn command(config: &TestHostConfig) -> Result<Command> {
 }
 
 /// The multiboot modules that Xen starts dom0 from.
-fn dom0_modules(config: &TestHostConfig, kernel: &Path) -> String {
+fn dom0_modules(config: &TestHostConfig, xen: &Path, kernel: &Path) -> String {
     // KVM does not work in dom0.
     let mut config = config.clone();
     config.modules.retain(|module| !module.starts_with("kvm"));
-    let (kernel, arguments) = (kernel.display(), kernel_args(&config));
+    let (xen, kernel, arguments) = (xen.display(), kernel.display(), kernel_args(&config));
     let modules =
-        [format!("{kernel}/vmlinuz {arguments} console=hvc0"), format!("{kernel}/initrd")];
+        [format!("{xen}/guest/vmlinux {arguments} console=hvc0"), format!("{kernel}/initrd")];
     modules.map(|module| module.replace(',', ",,")).join(",")
 }
 
