@@ -10,6 +10,7 @@ mod clone;
 mod cluster_size;
 mod commits;
 mod console;
+mod containers;
 mod create;
 mod daemon;
 mod example;
@@ -133,8 +134,11 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// The benchmarks that compare one crate with a peer, without a daemon.
+/// The benchmarks that compare one engine with a peer.
 fn measure_engines(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()> {
+    if wanted("containers") {
+        containers::measure(report)?;
+    }
     if wanted("tsdb") {
         tsdb::measure(report)?;
     }

@@ -23,6 +23,7 @@ use crate::data_dir::DataDir;
 pub struct ContainerSettings {
     pub containerd: Option<PathBuf>,
     pub docker: Option<PathBuf>,
+    pub ctr: Option<PathBuf>,
     pub insecure_registries: Vec<String>,
 }
 
@@ -71,7 +72,8 @@ async fn open_containers(
 ) -> Result<Vec<Arc<dyn Hypervisor>>> {
     let mut engines: Vec<Arc<dyn Engine>> = Vec::new();
     if let Some(socket) = &settings.containerd {
-        engines.push(Arc::new(Containerd::new(socket.clone())));
+        let ctr = settings.ctr.clone().unwrap_or_else(|| "ctr".into());
+        engines.push(Arc::new(Containerd::new(socket.clone(), ctr)));
     }
     if let Some(socket) = &settings.docker {
         engines.push(Arc::new(Docker::new(socket.clone())));

@@ -31,11 +31,13 @@ const SIGKILL: u32 = 9;
 
 pub struct Containerd {
     client: Client,
+    ctr: PathBuf,
 }
 
 impl Containerd {
-    pub fn new(socket: PathBuf) -> Self {
-        Self { client: Client { socket } }
+    /// `ctr` is the path or name of containerd's command line client.
+    pub fn new(socket: PathBuf, ctr: PathBuf) -> Self {
+        Self { client: Client { socket }, ctr }
     }
 
     /// The mounts of the container's root file system, which is created if it does not exist.
@@ -90,13 +92,13 @@ impl Engine for Containerd {
     }
 
     async fn load_image(&self, _image: &Image, archive: &Path) -> Result<()> {
-        let mut command = tokio::process::Command::new("ctr");
+        let mut command = tokio::process::Command::new(&self.ctr);
         command.arg("--address").arg(&self.client.socket).args(["--namespace", NAMESPACE]);
         command.args(["images", "import", "--snapshotter", SNAPSHOTTER]).arg(archive);
         let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
         let output = output.map_err(|error| {
             Error::unavailable(format!("cannot run ctr: {error}"))
-                .hint("it is installed with containerd, and must be in the daemon's PATH")
+                .hint("it is installed with containerd; set [containers] ctr to its path")
         })?;
         if output.status.success() {
             return Ok(());

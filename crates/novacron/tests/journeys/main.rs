@@ -9,6 +9,7 @@ mod autoscaling;
 mod backup;
 mod cluster;
 mod compute;
+mod containers;
 mod identity;
 mod import;
 mod metrics;

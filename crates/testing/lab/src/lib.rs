@@ -12,6 +12,7 @@
 //!
 //! [`Postgres`] is a database server for such nodes. [`TestHost`] is an emulated machine with KVM.
 
+mod containers;
 mod debian;
 mod guest;
 mod network;
@@ -28,6 +29,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+pub use containers::ContainerHost;
 pub use debian::debian_without_cloud_init;
 pub use guest::{Netns, StandInGuest};
 use network::Network;

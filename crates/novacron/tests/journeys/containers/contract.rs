@@ -1,0 +1,97 @@
+//! The driver contract, on both engines.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use novacron_driver::contract::Fixture;
+use novacron_driver::{Boot, Container, ContainerImage, Handle, Hypervisor, Machine};
+use novacron_driver_container::ContainerDriver;
+use novacron_driver_container::engine::Engine;
+use novacron_driver_containerd::Containerd;
+use novacron_driver_docker::Docker;
+use novacron_lab::ContainerHost;
+use novacron_model::Bytes;
+use novacron_model::compute::vm::{Firmware, Preset};
+use uuid::Uuid;
+
+use super::fixture::{start_host, web_server};
+use crate::support::daemon::signal;
+
+struct Host {
+    lab: ContainerHost,
+    engine: Arc<dyn Engine>,
+    image: PathBuf,
+}
+
+impl Host {
+    fn start(driver: &str) -> Self {
+        let lab = start_host(driver);
+        let engine: Arc<dyn Engine> = if driver == "docker" {
+            Arc::new(Docker::new(lab.socket(driver)))
+        } else {
+            Arc::new(Containerd::new(lab.socket(driver), lab.ctr_program()))
+        };
+        Self { image: lab.build_image("web", &web_server()).unwrap(), lab, engine }
+    }
+}
+
+#[async_trait]
+impl Fixture for Host {
+    async fn driver(&self) -> Box<dyn Hypervisor> {
+        Box::new(ContainerDriver::new(self.engine.clone(), &self.lab.path("data"), vec![]).await)
+    }
+
+    fn machine(&self) -> Machine {
+        let container = Container {
+            image: ContainerImage::Archive { uid: Uuid::nil(), path: self.image.clone() },
+            command: Vec::new(),
+            env: Vec::new(),
+            mounts: BTreeMap::new(),
+            addresses: BTreeMap::new(),
+        };
+        Machine {
+            uid: Uuid::now_v7(),
+            name: "web".to_owned(),
+            epoch: 1,
+            cpus: 1,
+            cpu: None,
+            platform: None,
+            tuning: None,
+            huge_pages: false,
+            memory: Bytes::mib(64),
+            cells: Vec::new(),
+            affinity: None,
+            boot: Boot::Firmware,
+            drives: Vec::new(),
+            cdroms: Vec::new(),
+            cidata: None,
+            container: Some(container),
+            nics: Vec::new(),
+            devices: Vec::new(),
+            preset: Preset::Linux,
+            firmware: Firmware::Bios,
+            tpm: false,
+            paused: false,
+            incoming: false,
+            slots: None,
+        }
+    }
+
+    fn kill(&self, handle: &Handle) {
+        signal(handle.pid, rustix::process::Signal::KILL);
+    }
+}
+
+mod containerd {
+    novacron_driver::hypervisor_contract! {
+        super::Host::start("containerd"); start_paused pause logs metrics live_resize
+    }
+}
+
+mod docker {
+    novacron_driver::hypervisor_contract! {
+        super::Host::start("docker"); start_paused pause logs metrics live_resize
+    }
+}

@@ -1,0 +1,90 @@
+//! Containers through the command line: images, limits, volumes, privileges and adoption.
+
+use novacron_lab::ContainerHost;
+use serde_json::json;
+
+use super::fixture::{Fixture, for_each_engine, web_server};
+use crate::support::daemon::{alive, list_dir, pid_of, state_of};
+
+for_each_engine! {
+    a_container_goes_through_its_lifecycle
+    a_private_image_needs_its_credentials_every_time
+    volumes_outlive_the_root_file_system
+}
+
+/// Reads a container's memory limit, with cgroup v1 or v2.
+const MEMORY_LIMIT: &str =
+    "cd /sys/fs/cgroup; cat memory.max 2>/dev/null || cat memory/memory.limit_in_bytes";
+
+fn a_container_goes_through_its_lifecycle(lab: &mut Fixture) {
+    lab.import_web_server();
+    lab.launch("web one --port 8080:80 --env a.b=c");
+    lab.wait_for_page(8080, "one");
+    lab.daemon.wait_for_serial("one", "guest is up", 1);
+    let env = lab.run("exec one -- env");
+    assert!(env.contains("a.b=c") && env.contains("FROM=image"), "{env}");
+    assert_eq!(lab.sh("one", "id -u"), "1000");
+    let status = lab.sh("one", "cat /proc/1/status");
+    for line in ["NoNewPrivs:\t1", "Seccomp:\t2", "CapBnd:\t00000000000405fb"] {
+        assert!(status.contains(line), "{line} in {status}");
+    }
+    lab.daemon.fails_with(7, &["exec", "one", "--", "sh", "-c", "exit 7"]);
+
+    let pid = pid_of(&lab.daemon.vm("one"));
+    lab.run("set one --cpus 2 --memory 100MiB");
+    assert_eq!(lab.sh("one", MEMORY_LIMIT), (100 << 20).to_string());
+    lab.run("pause one");
+    lab.run("resume one");
+    lab.restart_daemon(|host| assert!(host.get("http://127.0.0.1:8080/").is_ok()));
+    lab.run("set one --port 8081:80");
+    lab.wait_for_page(8081, "one");
+    assert_eq!(pid_of(&lab.daemon.vm("one")), pid, "adopted, and changed live");
+
+    let refused = lab.daemon.cli(&["clone", "one", "two"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("does not support cloning"));
+    lab.sh("one", "echo kept > /tmp/file");
+    lab.run("stop one");
+    assert!(!alive(pid));
+    lab.run("start one");
+    assert_eq!(lab.sh("one", "cat /tmp/file"), "kept");
+    lab.run("delete one --yes --force");
+    for driver in ["containerd", "docker"] {
+        assert!(list_dir(&lab.daemon.data().join(driver)).iter().all(|name| name == "images"));
+    }
+}
+
+fn a_private_image_needs_its_credentials_every_time(lab: &mut Fixture) {
+    lab.host.start_registry().unwrap();
+    let image = lab.host.push_image("private", &web_server()).unwrap();
+    let sign_in = "--restart never --registry-user alice --registry-password-stdin";
+    let launched = lab.try_launch(&format!("{image} one {sign_in}"), ContainerHost::PASSWORD);
+    assert!(launched.status.success(), "{launched:?}");
+    assert_eq!(lab.daemon.vm("one")["spec"]["container"]["password"], json!({"set": true}));
+    // The engine has the image now.
+    for (args, password) in
+        [("two --restart never".to_owned(), ""), (format!("three {sign_in}"), "x")]
+    {
+        let refused = lab.try_launch(&format!("{image} {args}"), password);
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("denied access"), "{refused:?}");
+    }
+}
+
+fn volumes_outlive_the_root_file_system(lab: &mut Fixture) {
+    lab.import_web_server();
+    // As PID 1, `sleep` would ignore the stop signal.
+    lab.launch("web db --mount data:/srv/data:32MiB -- sleep 1000");
+    assert_eq!(lab.sh("db", "ls -A /srv/data"), "", "databases require an empty directory");
+    lab.sh("db", "echo kept > /srv/data/file; echo lost > /tmp/file");
+    lab.run("stop db --timeout 20s");
+    lab.run("volume resize db-data 128MiB");
+    lab.run("set db --env VERSION=2");
+    lab.run("start db");
+    assert_eq!(lab.sh("db", "cat /srv/data/file; ls /tmp; echo $VERSION"), "kept\n2");
+    lab.sh("db", "head -c 50000000 /dev/zero > /srv/data/large");
+
+    lab.run("set db -- false");
+    lab.daemon.cli(&["restart", "db"]);
+    let failed = lab.daemon.vm_until("db", "the failure", |vm| state_of(vm) == "failed");
+    assert!(failed["status"]["reason"].as_str().unwrap().contains("status 1"), "{failed:#}");
+    lab.run("delete db --yes --force");
+}
