@@ -67,7 +67,7 @@ async fn owning_node(api: &Api, path: &str) -> Option<String> {
             "exec" | "files" | "directory" | "export" | "metrics" | "figures" | "logs" | "serial"
             | "screen",
         ] => {
-            let vm: Object<Vm> = find(&state, project, name)?;
+            let vm = find::<Vm>(&state, project, name).filter(|vm| !vm.spec.driver.is_remote())?;
             Some(vm.status.placement?.node?.to_string())
         }
         ["projects", project, "load-balancers", name, "traffic"] => {
@@ -84,7 +84,8 @@ async fn owning_node(api: &Api, path: &str) -> Option<String> {
         }
         // Any node can report that a node does not exist.
         ["nodes", name, "metrics" | "figures" | "logs"] => {
-            Some(object::get::<Node>(&state, None, name).ok()??.name().to_owned())
+            let node = object::get::<Node>(&state, None, name).ok()??;
+            node.status.remote.is_none().then_some(node.meta.name)
         }
         _ => None,
     }

@@ -22,7 +22,13 @@ pub const NAMES_MAX: usize = 200;
 /// A VM's metrics for the last hour, or since `from`.
 pub async fn of_vm(api: &Api, target: Target<'_>, from: Option<Time>) -> ApiResult<MetricSeries> {
     let vm = guests::vm(api, target)?;
-    let history = api.gateway.vm_history(&vm, from.unwrap_or_else(an_hour_ago)).await?;
+    let from = from.unwrap_or_else(an_hour_ago);
+    let history = if vm.spec.driver.is_remote() {
+        let projects = Projects::Only(target.project.map(str::to_owned).into_iter().collect());
+        remote::history(api, "vm", vm.name(), projects, from.max(an_hour_ago())).await?
+    } else {
+        api.gateway.vm_history(&vm, from).await?
+    };
     Ok(with_capacity(size_of_vm(&vm), history))
 }
 
@@ -30,7 +36,12 @@ pub async fn of_vm(api: &Api, target: Target<'_>, from: Option<Time>) -> ApiResu
 pub async fn of_node(api: &Api, name: &str, from: Option<Time>) -> ApiResult<MetricSeries> {
     Typed::<Node>::OPERATIONS.check_name(name)?;
     let node = object::expect::<Node>(&api.store.snapshot(), None, name)?;
-    let history = api.gateway.node_history(&node, from.unwrap_or_else(an_hour_ago)).await?;
+    let from = from.unwrap_or_else(an_hour_ago);
+    let history = if node.status.remote.is_some() {
+        remote::history(api, "node", name, Projects::All, from.max(an_hour_ago())).await?
+    } else {
+        api.gateway.node_history(&node, from).await?
+    };
     Ok(with_capacity(size_of_node(&node), history))
 }
 
@@ -64,7 +75,7 @@ pub async fn of_vms(
         let runs =
             vm.status.runtime.as_ref().is_some_and(novacron_model::compute::vm::Runtime::has_guest);
         let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
-        if runs
+        if (runs || vm.spec.driver.is_remote())
             && item.now.is_none()
             && node.is_some_and(|it| !api.config.nodes.serves(it.as_str()))
         {
@@ -105,7 +116,11 @@ pub fn size_of_vm(vm: &Object<Vm>) -> (u32, Bytes) {
 
 /// A node's reported CPUs and memory.
 pub fn size_of_node(node: &Object<Node>) -> (u32, Bytes) {
-    node.status.report.as_ref().map_or((0, Bytes(0)), |report| (report.cpus, report.memory))
+    let remote = node.status.remote.as_ref().map(|remote| (remote.host.cpus, remote.host.memory));
+    node.status
+        .report
+        .as_ref()
+        .map_or(remote.unwrap_or_default(), |report| (report.cpus, report.memory))
 }
 
 fn with_capacity((cpus, memory_max): (u32, Bytes), history: MetricHistory) -> MetricSeries {

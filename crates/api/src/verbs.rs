@@ -2,13 +2,14 @@
 
 use novacron_control::backup::{dr_plan, policy, restore};
 use novacron_control::cluster::{fence, maintenance, member, node};
-use novacron_control::compute::vm;
+use novacron_control::compute::{hypervisor, vm};
 use novacron_control::identity::user;
 use novacron_control::storage::archive;
 use novacron_control::{Admitted, Request, rename, task};
 use novacron_model::AlertRoute;
 use novacron_model::backup::dr_plan::{DrMode, DrRequest};
 use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest};
+use novacron_model::compute::hypervisor::{AdoptRequest, Hypervisor, ReleaseRequest};
 use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{DrainRequest, RenameRequest, StopRequest};
 use novacron_model::storage::archive::ArchiveRequest;
@@ -56,7 +57,7 @@ pub async fn perform(
     // Tasks are project-scoped, even those for cluster-scoped objects.
     let task_project =
         (verb.response == route_table::VerbResponse::Task).then_some(project::DEFAULT);
-    let project = target.project.or(task_project);
+    let project = target.project.or(command.project()).or(task_project);
     let audited =
         AuditedAction { kind: row.kind, scope: row.scope, verb: verb.name, name: target.name };
     let ((), task) = commit::admitted(api, caller, audited, project, |request| {
@@ -109,6 +110,8 @@ enum VerbCommand {
     TestAlertRoute,
     RetryScalingGroup,
     CancelTask,
+    Adopt(AdoptRequest),
+    Release(ReleaseRequest),
 }
 
 impl VerbCommand {
@@ -166,6 +169,8 @@ impl VerbCommand {
                 Ok(Self::RunDrPlan(DrMode::Failover, body::strict(body)?))
             }
             (Task::KIND, "cancel") => Ok(Self::CancelTask),
+            (Hypervisor::KIND, "adopt") => Ok(Self::Adopt(body::strict(body)?)),
+            (Hypervisor::KIND, "release") => Ok(Self::Release(body::strict(body)?)),
             _ => Err(Error::internal(format!("verb {verb} of {kind} has no handler")).into()),
         }
     }
@@ -178,8 +183,17 @@ impl VerbCommand {
         Ok(Self::Vm(Box::new(move |request, vm| verb(request, vm, &body))))
     }
 
+    /// The project that a verb of a cluster-scoped object changes.
+    fn project(&self) -> Option<&str> {
+        match self {
+            Self::Adopt(AdoptRequest { project, .. })
+            | Self::Release(ReleaseRequest { project, .. }) => Some(project.as_str()),
+            _ => None,
+        }
+    }
+
     fn admit(&self, request: &mut Request<'_>, name: &str) -> ApiResult<Admitted> {
-        let scope = request.project.map(|project| project.meta.uid);
+        let (state, scope) = (request.state, request.project.map(|project| project.meta.uid));
         match self {
             Self::Vm(verb) => {
                 let vm = object::expect::<Vm>(request.state, scope, name)?;
@@ -187,12 +201,12 @@ impl VerbCommand {
             }
             Self::Node(verb) => {
                 let node = object::expect::<Node>(request.state, None, name)?;
+                hypervisor::check_local(&node)?;
                 Ok(verb(request, &node)?)
             }
-            Self::Member(verb) => {
-                let member = object::expect::<Member>(request.state, None, name)?;
-                Ok(verb(request, &member)?)
-            }
+            Self::Member(verb) => Ok(verb(request, &object::expect(state, None, name)?)?),
+            Self::Adopt(body) => Ok(vm::remote::adopt(request, name, body)?),
+            Self::Release(body) => Ok(vm::remote::release(request, name, body)?),
             Self::Rename(kind, new) => Ok(rename::rename(request, *kind, name, new)?),
             Self::RetryScalingGroup => {
                 let group = object::expect(request.state, scope, name)?;

@@ -2,6 +2,7 @@
 
 pub mod device_class;
 pub mod group;
+pub mod hypervisor;
 pub mod profile;
 pub mod vm;
 pub mod what_if;

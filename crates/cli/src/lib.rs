@@ -146,6 +146,9 @@ pub enum Command {
     /// Manage nodes: capacity, metrics, maintenance and fencing
     #[command(subcommand)]
     Node(cluster::node::NodeCommand),
+    /// Manage remote hypervisors (vSphere, Hyper-V) and adopt their VMs
+    #[command(subcommand)]
+    Hypervisor(Box<compute::hypervisor::HypervisorCommand>),
     /// Simulate a node failure or drain (dry run)
     #[command(subcommand)]
     WhatIf(compute::what_if::WhatIf),
@@ -288,6 +291,7 @@ async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
         Command::DeviceClass(command) => command.run(&session).await,
         Command::Snapshot(command) => storage::snapshot::run(&session, command).await,
         Command::Backup(command) => backup::run(&session, command).await,
+        Command::Hypervisor(command) => compute::hypervisor::run(&session, *command).await,
         Command::Repository(command) => backup::repository::run(&session, command).await,
         Command::Dr(command) => backup::dr::run(&session, command).await,
         Command::Pool(command) => command.run(&session).await,

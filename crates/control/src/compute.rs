@@ -5,6 +5,7 @@ pub mod capacity;
 mod device_class;
 pub(crate) mod failover;
 pub mod group;
+pub mod hypervisor;
 pub(crate) mod migration;
 pub(crate) mod profile;
 pub mod scheduler;

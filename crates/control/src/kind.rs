@@ -6,6 +6,7 @@ mod backup;
 mod backup_automation;
 mod cluster;
 mod compute;
+mod hypervisor;
 mod identity;
 mod monitoring;
 mod network;
@@ -57,6 +58,8 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::TieringPolicy => V::visit::<model::TieringPolicy>(),
         KindId::Profile => V::visit::<model::Profile>(),
         KindId::DeviceClass => V::visit::<model::DeviceClass>(),
+        KindId::Hypervisor => V::visit::<model::Hypervisor>(),
+        KindId::DiscoveredVm => V::visit::<model::DiscoveredVm>(),
         KindId::Token => V::visit::<model::Token>(),
         KindId::User => V::visit::<model::User>(),
         KindId::Provider => V::visit::<model::Provider>(),

@@ -8,6 +8,7 @@ pub mod file_mode;
 pub mod group;
 pub mod guest_access;
 pub mod host_device;
+pub mod hypervisor;
 pub mod import;
 pub mod placement;
 pub mod profile;

@@ -47,6 +47,8 @@ pub use compute::cpu_set::CpuSet;
 pub use compute::device_class::DeviceClass;
 pub use compute::file_mode::FileMode;
 pub use compute::group::Group;
+pub use compute::hypervisor::Hypervisor;
+pub use compute::hypervisor::discovered::DiscoveredVm;
 pub use compute::profile::Profile;
 pub use compute::vm::Vm;
 pub use error::{Code, Error, Result};

@@ -54,6 +54,10 @@ impl LocalGateway {
     }
 
     fn agent_for_vm(&self, vm: &Object<Vm>) -> Result<&AgentHandle> {
+        if vm.spec.driver.is_remote() {
+            let message = format!("driver {} gives no access to the guest", vm.spec.driver);
+            return Err(Error::unsupported(message).hint("use the hypervisor's own console"));
+        }
         let node = placed_on(vm).ok_or_else(|| {
             Error::conflict(format!("VM \"{}\" has no node yet", vm.meta.name))
                 .hint("novacron info shows the reason")

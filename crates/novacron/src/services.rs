@@ -5,6 +5,7 @@ mod autoscaler;
 mod backup_metrics;
 mod check_in;
 mod history;
+mod hypervisors;
 mod leader;
 mod load_balancers;
 mod models;
@@ -57,6 +58,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::AgentsStarted, models::service),
     (Stage::AgentsStarted, tiering::service),
     (Stage::AgentsStarted, state_backup::service),
+    (Stage::AgentsStarted, hypervisors::service),
     (Stage::AgentsStarted, load_balancers::register),
     (Stage::AgentsStarted, backup_metrics::register),
 ];

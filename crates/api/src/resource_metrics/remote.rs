@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use novacron_model::monitoring::metrics::{MetricSample, MetricSummary, STEP, TREND};
+use novacron_model::monitoring::metrics::{
+    MetricHistory, MetricSample, MetricSummary, STEP, TREND,
+};
 use novacron_model::monitoring::query::{Projects, Query, QueryResult};
-use novacron_model::{Bytes, MilliCpu, Seconds, Time};
+use novacron_model::{Bytes, MilliCpu, Result, Seconds, Time};
 
 use crate::entropy;
 use crate::state::Api;
@@ -57,6 +59,34 @@ pub async fn complete(api: &Api, kind: &str, projects: Projects, items: Vec<&mut
     let cpu = Query::range(value_of(FIELDS[0].0), start, now, Duration::from_secs(STEP));
     let (current, trends) = tokio::join!(run(Query::instant(parts.join(" or "), now)), run(cpu));
     fill(kind, items, &current.unwrap_or_default(), &trends.unwrap_or_default(), start);
+}
+
+/// The CPU and memory usage of a VM or host on a remote hypervisor, which no agent measures.
+pub async fn history(
+    api: &Api,
+    kind: &str,
+    name: &str,
+    projects: Projects,
+    from: Time,
+) -> Result<MetricHistory> {
+    let (now, step) = (entropy::now(), STEP.cast_signed() * 1000);
+    // The last point is the present.
+    let start = Time(now.0 - (now.0 - from.0).max(0) / step * step);
+    let mut samples: BTreeMap<Time, MetricSample> = BTreeMap::new();
+    for (suffix, set) in &FIELDS[..2] {
+        let series = format!("novacron_{kind}_{suffix}{{{kind}=\"{name}\"}}");
+        let text = match *suffix {
+            "memory_bytes" => series,
+            _ => format!("1000 * irate({series}[3m]) and {series}"),
+        };
+        let query = Query::range(text, start, now, Duration::from_secs(STEP));
+        let result = api.config.metrics.query(query.in_projects(projects.clone())).await?;
+        for point in result.series.iter().flat_map(|series| &series.points) {
+            let empty = MetricSample { time: point.time, ..MetricSample::default() };
+            set(samples.entry(point.time).or_insert(empty), whole(point.value));
+        }
+    }
+    Ok(MetricHistory { now: samples.get(&now).copied(), points: samples.into_values().collect() })
 }
 
 fn fill(

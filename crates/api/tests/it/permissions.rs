@@ -34,7 +34,7 @@ pub fn path_in(path: &str, project: &str) -> String {
         _ if path.contains("/tasks/") || path.contains("/grants/") => {
             "0190a0a0-0000-7000-8000-000000000000"
         }
-        _ if path.contains("/snapshots/") => "absent.absent",
+        _ if path.contains("/snapshots/") || path.contains("/discovered-vms/") => "absent.absent",
         _ => "absent",
     };
     path.replace("{project}", project).replace("{name}", name)

@@ -26,7 +26,10 @@ pub const NOUN: ResourceKind<Node> = ResourceKind::new(&[
     Column::list_only("Memory allocated", |node| capacity::summary(capacity::memory(node))),
     Column::detail("CPUs", |node| capacity::detail(capacity::cpus(node))),
     Column::detail("Memory", |node| capacity::detail(capacity::memory(node))),
-    Column::new("Version", |node| text(&node.status.report.as_ref().map(|report| &report.version))),
+    Column::new("Version", |node| match &node.status.remote {
+        Some(remote) => format!("{} ({})", remote.hypervisor, remote.driver),
+        None => text(&node.status.report.as_ref().map(|report| &report.version)),
+    }),
     Column::detail("Hypervisor", hypervisors),
     Column::unlisted(Column::elapsed("Uptime", |node| Some(node.status.report.as_ref()?.started))),
     Column::detail("State since", |node| {

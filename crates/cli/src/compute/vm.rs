@@ -24,6 +24,7 @@ mod logs;
 mod migrate;
 mod peer;
 mod placement;
+mod remote;
 mod screen;
 mod set;
 mod ssh;

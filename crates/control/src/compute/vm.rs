@@ -42,6 +42,7 @@ mod max_size;
 mod migrate;
 pub(crate) mod ports;
 mod power;
+pub mod remote;
 mod schedule;
 mod storage_migration;
 mod sync_spec;
@@ -92,6 +93,8 @@ impl Resource for Vm {
         let ports = crate::network::port::of_vm(state, vm.meta.uid);
         let addresses = ports.iter().flat_map(|port| port.spec.addresses());
         vm.status.addresses = addresses.map(|address| address.to_string()).collect();
+        let remote = vm.status.remote.as_ref().and_then(|remote| remote.vm.as_ref());
+        vm.status.addresses.extend(remote.iter().flat_map(|info| &info.addresses).cloned());
     }
 
     fn preview_delete(state: &Snapshot, vm: &Object<Self>) -> DeletePreview {
@@ -110,6 +113,9 @@ pub(crate) fn plan(
     let Some(vm) = object::by_key::<Vm>(state, vm_key)? else { return Ok(Plan::default()) };
     if vm.meta.deleting.is_some() {
         return Ok(finalise::plan(state, vm_key, &vm, now)?.map(Plan::commit).unwrap_or_default());
+    }
+    if vm.spec.driver.is_remote() {
+        return schedule::plan(state, vm_key, &vm, now);
     }
     if let Some(txn) = crate::network::port::plan(state, &vm)? {
         return Ok(Plan::commit(txn));
@@ -144,6 +150,7 @@ pub(crate) fn plan(
 /// Rejects a VM that is being deleted or migrated.
 pub(crate) fn check_not_deleting_or_migrating(vm: &Object<Vm>) -> Result<()> {
     check_not_deleting(vm)?;
+    remote::check_available(vm)?;
     migration::check_not_migrating(vm)
 }
 

@@ -45,8 +45,9 @@ impl Controlled for Member {
         planner: None,
         // A member awaited after a recovery may have returned.
         related: Some(|state, _| {
-            [state.indexed(index::PENDING, OPEN, ""), crate::network::managed_networks(state)]
-                .concat()
+            let pending = state.indexed(index::PENDING, OPEN, "");
+            let hypervisors = crate::compute::hypervisor::all(state);
+            [pending, crate::network::managed_networks(state), hypervisors].concat()
         }),
         quota: QuotaUsage::None,
         tasks: None,
@@ -84,6 +85,7 @@ fn plan_node(state: &Snapshot, key: &str, now: Time, node_cache: &mut NodeCache)
 fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = maintenance::affected_keys(state);
     related.extend(crate::network::balancer::all(state));
+    related.extend(crate::compute::hypervisor::all(state));
     // Also for a removed node: its objects no longer need to wait for its cleanup.
     let name = key.rsplit('/').next().unwrap_or_default();
     related.extend(state.indexed(index::NODE, name, ""));

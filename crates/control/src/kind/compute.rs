@@ -95,12 +95,17 @@ fn vm_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
         memory: Bytes,
         #[serde(default)]
         devices: Vec<DeviceRequest>,
+        #[serde(default)]
+        remote: Option<novacron_model::compute::vm::remote::RemoteSpec>,
     }
-    let Spec { cpus, memory, devices } = serde_json::from_str(spec.get()).ok()?;
+    let Spec { cpus, memory, devices, remote } = serde_json::from_str(spec.get()).ok()?;
     let (vms, cpus) = ((QuotaResource::Vms, 1), (QuotaResource::Cpus, cpus));
     let mut amounts = Amounts::from([vms, cpus, (QuotaResource::Memory, memory.0)]);
     let devices: u64 = devices.iter().map(|request| u64::from(request.count)).sum();
     amounts.extend((devices > 0).then_some((QuotaResource::Devices, devices)));
+    let storage =
+        remote.map(|it| it.disks.iter().fold(0_u64, |sum, size| sum.saturating_add(size.0)));
+    amounts.extend(storage.map(|bytes| (QuotaResource::Storage, bytes)));
     Some(amounts)
 }
 

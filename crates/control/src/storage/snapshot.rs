@@ -105,6 +105,9 @@ fn parent(state: &StateSnapshot, vm: &Object<Vm>) -> Option<String> {
 /// The VM must have a node whose driver can take snapshots.
 fn check_snapshot_support(state: &StateSnapshot, vm: &Object<Vm>) -> Result<()> {
     vm.spec.driver.require(Capability::Snapshots)?;
+    if vm.spec.driver.is_remote() {
+        return Ok(());
+    }
     let name = vm.name();
     let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
     let Some(node) = node else {

@@ -14,6 +14,7 @@ pub(crate) const LOCATION: &str = "location";
 
 pub(crate) fn ready_nodes(state: &Snapshot) -> Vec<Object<Node>> {
     let mut nodes = object::list::<Node>(state, None);
+    nodes.retain(|node| node.status.remote.is_none());
     let is_eligible = |node: &str| !is_witness(state, node) && !is_awaited(state, node);
     nodes.retain(|node| node.status.state == NodeState::Ready && is_eligible(node.name()));
     nodes

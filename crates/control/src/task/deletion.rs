@@ -19,6 +19,12 @@ pub(super) fn blocked_by_node(
     let Some(kind) = KindId::from_name(&target.kind) else { return Ok(None) };
     let object_key =
         key::prefix_of(kind.name(), kind.info().scope, Some(project.uid)) + &target.name;
+    if kind == KindId::Vm
+        && let Some(vm) = object::by_key::<Vm>(state, &object_key)?
+        && let Some(error) = crate::compute::vm::remote::deletion_error(&vm)
+    {
+        return Ok(Some(error));
+    }
     let mut nodes = nodes_to_clean(state, kind, &object_key)?;
     nodes.retain(|node| node_state(state, node).is_some());
     // The deletion of a VM does not wait for a fenced node.

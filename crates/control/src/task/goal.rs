@@ -216,6 +216,9 @@ fn evaluate_vm(
     task: &Object<Task>,
     vm: &Object<Vm>,
 ) -> Verdict {
+    if vm.spec.driver.is_remote() {
+        return crate::compute::vm::remote::verdict(task, vm);
+    }
     if task.spec.action == Action::Migrate {
         let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
         return done_if(vm.status.migration.is_none() && epoch >= task.spec.order);

@@ -138,6 +138,25 @@ pub fn charge(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
     Ok(())
 }
 
+/// Like [`charge`], for usage that exists already and so cannot be refused. The caller requires
+/// that the changed objects are unchanged.
+pub(crate) fn count_without_limits(state: &Snapshot, txn: &mut Txn) {
+    let mut changes = UsageDeltas::new();
+    for (key, after) in written_objects(txn) {
+        let Some(kind) = KindId::of_key(key.as_str()) else { continue };
+        let before = state.get(key.as_str()).map(|record| (&*record.value, -1));
+        for (value, sign) in before.into_iter().chain(after.map(|after| (after, 1))) {
+            add_usage(&mut changes, kind, value, sign);
+        }
+    }
+    for (subject, amounts) in changes {
+        for (resource, delta) in amounts.into_iter().filter(|(_, delta)| *delta != 0) {
+            let name = counter_name(&subject, resource);
+            txn.counters.push(CounterAdd { name, delta, min: None, max: None });
+        }
+    }
+}
+
 /// The objects that a transaction writes, or deletes (`None`).
 fn written_objects(txn: &Txn) -> BTreeMap<Key, Option<&RawValue>> {
     let is_counted_spec =

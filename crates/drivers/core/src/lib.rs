@@ -18,6 +18,7 @@ mod machine;
 pub mod migration;
 mod missing;
 mod passthrough;
+pub mod remote;
 mod streaming;
 
 use async_trait::async_trait;

@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use crate::compute::cpu_set::CpuSet;
 use crate::compute::host_device::HostDevice;
+use crate::compute::hypervisor::RemoteHost;
 use crate::compute::vm::{Cpu, StopOptions};
 use crate::kind::{
     AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
@@ -39,6 +40,10 @@ impl Kind for Node {
     type Status = NodeStatus;
 
     fn summarize(_meta: &Meta, _spec: &NodeSpec, status: &mut NodeStatus) {
+        if let Some(remote) = &status.remote {
+            status.state = remote.node_state();
+            return;
+        }
         let health = status.health.as_ref().map_or(NodeState::Ready, |health| health.state);
         status.state = match health {
             _ if status.report.is_none() => NodeState::Unknown,
@@ -132,6 +137,9 @@ pub struct NodeStatus {
     /// Writer: the node's agent.
     #[serde(default)]
     pub report: Option<NodeReport>,
+    /// Set instead of `report` for a host of a remote hypervisor. Writer: its gateway node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote: Option<RemoteHost>,
     /// Writer: the cluster leader. Absent until there is a health change to record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
@@ -252,7 +260,8 @@ impl NodeStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
-    /// The node has never reported, or is not a member of this cluster.
+    /// The node has never reported, is not a member of this cluster, or is an unreachable host of a
+    /// remote hypervisor.
     #[default]
     Unknown,
     Ready,

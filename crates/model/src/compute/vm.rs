@@ -45,6 +45,7 @@ pub mod mac;
 pub mod migration;
 pub mod numa;
 pub mod platform;
+pub mod remote;
 pub mod runtime;
 pub mod schedule;
 
@@ -179,6 +180,9 @@ pub struct VmSpec {
     /// What the guest runs, if the driver is `containerd` or `docker`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<ContainerSpec>,
+    /// The hypervisor, template, disks and networks, if the driver is `vsphere` or `hyperv`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote: Option<remote::RemoteSpec>,
     #[serde(default)]
     pub run: Run,
     /// Virtual CPUs.
@@ -276,6 +280,7 @@ impl Default for VmSpec {
         Self {
             driver: Driver::default(),
             container: None,
+            remote: None,
             run: Run::default(),
             cpus: default_cpus(),
             cpu_model: CpuModel::default(),
@@ -415,6 +420,12 @@ pub struct VmStatus {
     /// The VM was moved or stopped for maintenance of its node. Writer: the maintenance controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away: Option<DrainRecord>,
+    /// Its counterpart on a remote hypervisor. Writer: the gateway node; admission creates it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote: Option<remote::RemoteStatus>,
+    /// A migration on a remote hypervisor. Writer: admission; the gateway node removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relocation: Option<remote::Relocation>,
 }
 
 impl VmStatus {
@@ -441,6 +452,8 @@ pub enum VmState {
     /// The guest failed; it either is not restarted automatically or is waiting for a retry.
     Failed,
     Deleting,
+    /// Its remote hypervisor is unreachable or reports no state. The guest may be running.
+    Unknown,
 }
 
 impl fmt::Display for VmState {

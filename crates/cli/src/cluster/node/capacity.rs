@@ -11,8 +11,19 @@ pub struct Capacity {
     physical: String,
 }
 
+impl Capacity {
+    /// A remote hypervisor applies its own overcommit rules.
+    fn of_remote_host(allocated: String, physical: String) -> Self {
+        Self { allocated, allocatable: physical.clone(), physical }
+    }
+}
+
 /// The CPUs of a node; `None` until it has reported them.
 pub fn cpus(node: &Object<Node>) -> Option<Capacity> {
+    if let Some(remote) = &node.status.remote {
+        let allocated = format_millicores(node.status.allocated.cpu.0);
+        return Some(Capacity::of_remote_host(allocated, remote.host.cpus.to_string()));
+    }
     let physical = u64::from(node.status.report.as_ref()?.cpus);
     let allocatable = overcommit(physical.saturating_mul(1000), node.spec.cpu_overcommit);
     Some(Capacity {
@@ -24,6 +35,10 @@ pub fn cpus(node: &Object<Node>) -> Option<Capacity> {
 
 /// The memory of a node; `None` until it has reported it.
 pub fn memory(node: &Object<Node>) -> Option<Capacity> {
+    if let Some(remote) = &node.status.remote {
+        let allocated = node.status.allocated.memory.to_string();
+        return Some(Capacity::of_remote_host(allocated, remote.host.memory.to_string()));
+    }
     let physical = node.status.report.as_ref()?.memory.0;
     let available = physical.saturating_sub(node.spec.memory_reserved.0);
     Some(Capacity {

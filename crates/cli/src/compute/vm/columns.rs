@@ -25,6 +25,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Mounts", container::mounts_column),
     Column::new("Node", |vm| text(&vm.status.placement.as_ref().map(|placement| &placement.node))),
     Column::AGE,
+    Column::detail("Hypervisor", super::remote::details),
     Column::detail("Migrating to", |vm| {
         text(&vm.status.migration.as_ref().map(|migration| &migration.to))
     }),

@@ -48,6 +48,9 @@ struct SpecArgs {
     /// Driver that runs the VM: qemu, containerd, docker, xen, vsphere or hyperv [default: qemu]
     #[arg(long, value_parser = typed::<Driver>)]
     driver: Option<Driver>,
+    /// Remote hypervisor, for vsphere and hyperv; the image is then one of its templates
+    #[arg(long, requires = "driver")]
+    hypervisor: Option<String>,
     /// Number of virtual CPUs [default: 2]
     #[arg(long, value_name = "N")]
     cpus: Option<u32>,
@@ -211,6 +214,9 @@ fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
         image.is_some() && args.driver.unwrap_or_default().supports(Capability::CloudInit);
     put(&mut spec, "nics", nics(args)?);
     put(&mut spec, "cloud_init", cloud_init(adds_keys, &args.guest)?);
+    if args.driver.is_some_and(Driver::is_remote) || args.hypervisor.is_some() {
+        super::remote::translate(&mut spec, args.hypervisor.as_deref());
+    }
     Ok(spec)
 }
 

@@ -62,6 +62,11 @@ fn record_stamps<K: Kind>(state: &Snapshot) -> Vec<(&str, Records)> {
     let prefix = key::prefix::<K>(None);
     for record in state.scan(&prefix, &prefix) {
         let name = &record.key.object_key()[prefix.len()..];
+        // The hosts of remote hypervisors are no candidates.
+        if record.key.section() == Some(crate::compute::hypervisor::REMOTE) {
+            found.pop_if(|(last, _)| *last == name);
+            continue;
+        }
         match found.last_mut().filter(|(last, _)| *last == name) {
             Some((_, (count, newest))) => {
                 (*count, *newest) = (*count + 1, record.revision.max(*newest));

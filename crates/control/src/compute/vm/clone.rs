@@ -21,6 +21,9 @@ use crate::task;
 /// Creates a clone of this VM under a new name.
 pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
     vm.spec.driver.require(Capability::Clone)?;
+    if vm.spec.driver.is_remote() {
+        return super::remote::clone(request, vm, body);
+    }
     check_not_deleting(vm)?;
     if body.run == Run::Paused {
         return Err(Error::invalid("run", "a new VM must be running or stopped"));

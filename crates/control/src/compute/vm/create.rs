@@ -24,6 +24,9 @@ pub(crate) fn create_with_secrets(
     draft: Draft<Vm>,
     secrets: &CloudInit,
 ) -> Result<Admitted> {
+    if draft.spec.driver.is_remote() {
+        return super::remote::create(request, draft);
+    }
     let project = request.project_ref()?;
     let mut txn = Txn::new();
     let mut spec = draft.spec;

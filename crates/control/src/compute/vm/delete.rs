@@ -21,6 +21,7 @@ pub(super) fn delete(
         return task::find_or_begin(request, old, Action::Delete);
     }
     migration::check_not_migrating(old)?;
+    super::remote::check_available(old)?;
     if old.spec.protected && !options.unprotect {
         let message = format!("VM \"{}\" is protected against deletion", old.name());
         let hint = "to delete it anyway, use --unprotect";

@@ -28,6 +28,10 @@ pub(super) fn check_available(state: &Snapshot, driver: Driver) -> Result<()> {
 
 /// Refuses the first field of the spec that needs a capability which its driver lacks.
 pub(super) fn check_spec(spec: &VmSpec) -> Result<()> {
+    if spec.remote.is_some() && !spec.driver.is_remote() {
+        let message = format!("driver {} does not use a remote hypervisor", spec.driver);
+        return Err(Error::invalid("spec.remote", message).hint("use vsphere or hyperv"));
+    }
     let attaches = spec.disks.iter().any(|disk| disk.volume.is_some() && !disk.owned);
     let needs = [
         ("run", spec.run == Run::Paused, Capability::Pause),

@@ -43,6 +43,9 @@ pub fn migrate(
     body: &MigrateRequest,
 ) -> Result<Admitted> {
     vm.spec.driver.require(Capability::Migration)?;
+    if vm.spec.driver.is_remote() {
+        return super::remote::migrate(request, vm, body);
+    }
     super::check_not_deleting_or_migrating(vm)?;
     check_limits(body)?;
     let from = node(vm).ok_or_else(|| refused(vm, "has not been placed on a node yet"))?;

@@ -34,6 +34,9 @@ fn update_spec(
     mut new: Object<Vm>,
     fill_limits: bool,
 ) -> Result<Admitted> {
+    if old.spec.driver.is_remote() {
+        return super::remote::update(request, old, new);
+    }
     check_not_deleting_or_migrating(old)?;
     check_immutable(old, &new)?;
     super::driver::check_spec(&new.spec)?;
@@ -89,7 +92,11 @@ fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
 
 /// Quotas count specs, so shrinking the spec of a running guest would release quota that is still
 /// in use.
-fn check_quota_shrink(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
+pub(super) fn check_quota_shrink(
+    request: &Request<'_>,
+    old: &Object<Vm>,
+    new: &VmSpec,
+) -> Result<()> {
     let (cpus, memory) = hardware::size_in_use(old).unwrap_or((old.spec.cpus, old.spec.memory));
     // Per class: a guest that refuses an unplug keeps the old device reserved beside the new one.
     let drops_device =
@@ -177,7 +184,7 @@ fn check_affinity(old: &Object<Vm>, new: &VmSpec) -> Result<()> {
 }
 
 /// Handles a direct write of `spec.run`, which acts like the matching operation without a task.
-fn handle_run_change(
+pub(super) fn handle_run_change(
     request: &Request<'_>,
     txn: &mut Txn,
     project: &ProjectRef,

@@ -136,6 +136,7 @@ fn least_loaded_node(state: &Snapshot, spec: &LoadBalancerSpec) -> Option<Name> 
     };
     let ready = object::list::<Node>(state, None)
         .into_iter()
+        .filter(|node| node.status.remote.is_none())
         .filter(|node| node.status.state == NodeState::Ready && !is_witness(state, node.name()));
     Name::new(ready.min_by_key(load)?.name()).ok()
 }

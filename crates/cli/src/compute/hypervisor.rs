@@ -1,0 +1,278 @@
+//! `novacron hypervisor …`: remote hypervisors, and the discovery and adoption of their VMs.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use novacron_model::compute::hypervisor::discovered::{self, LABEL};
+use novacron_model::compute::hypervisor::inventory::VmInfo;
+use novacron_model::compute::hypervisor::{HypervisorConnection, HypervisorState, to_label};
+use novacron_model::{DiscoveredVm, Hypervisor, Object};
+use serde_json::{Value, json};
+
+use crate::args::{LabelArgs, draft, put};
+use crate::client::ApiRequest;
+use crate::decode::decode;
+use crate::failure::{Failure, Result, TIMEOUT};
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::table::{Column, NONE, size, text};
+use crate::verbs::{DeleteArgs, ListArgs, delete, list, set};
+use crate::{input, output, prompt};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLLS_MAX: u32 = 1800;
+
+pub const NOUN: ResourceKind<Hypervisor> = ResourceKind::new(&[
+    Column::NAME,
+    Column::new("Kind", |it| text(&it.spec.kind)),
+    Column::new("State", |it| text(&it.status.state)),
+    Column::detail("Reason", |it| text(&it.status.reason)),
+    Column::new("URL", |it| text(&it.spec.url)),
+    Column::detail("Product", |it| text(&connection(it).map(|it| &it.product))),
+    Column::number("Hosts", |it| text(&connection(it).map(|it| it.hosts))),
+    Column::number("VMs", |it| text(&connection(it).map(|it| it.vms))),
+    Column::new("Gateway", |it| text(&it.status.gateway.as_ref().map(|gateway| &gateway.node))),
+    Column::detail("User", |it| text(&it.spec.user)),
+    Column::detail("Fingerprint", |it| text(&it.spec.fingerprint)),
+    Column::detail("Projects", |it| text(&it.spec.projects)),
+    Column::detail("Networks", |it| text(&it.spec.networks)),
+    Column::detail("Datastore", |it| text(&it.spec.datastore)),
+    Column::AGE,
+    Column::LABELS,
+    Column::UID,
+]);
+
+pub const DISCOVERED: ResourceKind<DiscoveredVm> = ResourceKind::new(&[
+    Column::new("ID", |it| text(&it.spec.vm.id)),
+    Column::new("Name", |it| text(&it.spec.vm.name)),
+    Column::new("State", |it| {
+        if it.spec.vm.template { "template".to_owned() } else { text(&it.spec.vm.power) }
+    }),
+    Column::number("CPUs", |it| text(&it.spec.vm.cpus)),
+    Column::number("Memory", |it| size(it.spec.vm.memory)),
+    Column::number("Disks", |it| text(&it.spec.vm.disks.len())),
+    Column::new("Managed as", |it| match &it.status.managed_as {
+        Some(vm) => format!("{}/{}", text(&vm.project), vm.name),
+        None => NONE.to_owned(),
+    }),
+]);
+
+fn connection(hypervisor: &Object<Hypervisor>) -> Option<&HypervisorConnection> {
+    hypervisor.status.connection.as_ref()
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum HypervisorCommand {
+    /// Connect a vCenter server, an ESXi host or a Hyper-V host
+    #[command(alias = "create")]
+    Add(AddArgs),
+    /// List remote hypervisors
+    List(ListArgs),
+    /// Show one hypervisor
+    Show {
+        /// Name of the hypervisor
+        hypervisor: String,
+    },
+    /// Change the address, credentials or limits of a hypervisor
+    Set {
+        /// Name of the hypervisor
+        hypervisor: String,
+        /// New address of its management API
+        #[arg(long)]
+        url: Option<String>,
+        /// New user name
+        #[arg(long)]
+        user: Option<String>,
+        #[command(flatten)]
+        settings: HypervisorSettings,
+    },
+    /// List the VMs and templates that were discovered on a hypervisor
+    Vms {
+        /// Name of the hypervisor
+        hypervisor: String,
+    },
+    /// Start to manage a discovered VM in the current project, without changing it
+    Adopt {
+        /// Name of the hypervisor
+        hypervisor: String,
+        /// Name or ID of the VM on the hypervisor
+        vm: String,
+        /// Name of the VM in the project [default: derived from its name on the hypervisor]
+        #[arg(long)]
+        name: Option<String>,
+    },
+    /// Stop managing a VM, and leave it on the hypervisor as it is
+    Release {
+        /// Name of the hypervisor
+        hypervisor: String,
+        /// Name of the VM in the current project
+        vm: String,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Disconnect hypervisors that have no managed VMs; nothing on them changes
+    #[command(alias = "remove")]
+    Delete(DeleteArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct AddArgs {
+    /// Name of the hypervisor
+    hypervisor: String,
+    /// Kind of hypervisor; hyperv is experimental
+    #[arg(long, value_parser = ["vsphere", "hyperv"])]
+    kind: String,
+    /// Address of its management API, such as `https://vcenter.example.com`
+    #[arg(long)]
+    url: String,
+    /// User name on the hypervisor
+    #[arg(long)]
+    user: String,
+    #[command(flatten)]
+    settings: HypervisorSettings,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct HypervisorSettings {
+    /// Read the password from stdin
+    #[arg(long)]
+    password_stdin: bool,
+    /// Accept only the certificate with this SHA-256 fingerprint
+    #[arg(long, value_name = "HEX", conflicts_with = "ca")]
+    fingerprint: Option<String>,
+    /// Trust the CA certificates in this PEM file [default: the gateway node's CAs]
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// Project that may create VMs there; may be repeated [default: default]
+    #[arg(long = "allow-project", value_name = "PROJECT")]
+    projects: Vec<String>,
+    /// Network or virtual switch that new VMs may use; may be repeated, the first is the default
+    #[arg(long = "network", value_name = "NETWORK")]
+    networks: Vec<String>,
+    /// Datastore or directory for new VMs [default: chosen by the driver]
+    #[arg(long)]
+    datastore: Option<String>,
+    #[command(flatten)]
+    labels: LabelArgs,
+}
+
+impl HypervisorSettings {
+    /// The given fields. A fingerprint and a CA replace each other.
+    fn spec(&self, needs_password: bool) -> Result<Value> {
+        let mut spec = json!({});
+        if let Some(path) = &self.ca {
+            spec = json!({"ca": input::read_text(path)?, "fingerprint": null});
+        }
+        if let Some(fingerprint) = &self.fingerprint {
+            spec = json!({"ca": null, "fingerprint": fingerprint});
+        }
+        if self.password_stdin || needs_password {
+            spec["password"] = prompt::hidden("Password: ", "password")?.into();
+        }
+        put(&mut spec, "projects", Some(self.projects.clone()).filter(|it| !it.is_empty()));
+        put(&mut spec, "networks", Some(self.networks.clone()).filter(|it| !it.is_empty()));
+        put(&mut spec, "datastore", self.datastore.clone());
+        Ok(spec)
+    }
+}
+
+pub async fn run(session: &Session, command: HypervisorCommand) -> Result<()> {
+    match command {
+        HypervisorCommand::Add(args) => add(session, &args).await,
+        HypervisorCommand::List(args) => list::list(session, &NOUN, &args).await,
+        HypervisorCommand::Show { hypervisor } => session.show(&NOUN, &hypervisor).await,
+        HypervisorCommand::Set { hypervisor, url, user, settings } => {
+            let mut spec = settings.spec(false)?;
+            put(&mut spec, "url", url);
+            put(&mut spec, "user", user);
+            set::patch(session, &NOUN, &hypervisor, &settings.labels, spec).await?;
+            wait_until_connected(session, &hypervisor, "changed").await
+        }
+        HypervisorCommand::Vms { hypervisor } => {
+            session.read(&NOUN, &hypervisor).await?;
+            list::list(session, &DISCOVERED, &vms_of(&hypervisor)).await
+        }
+        HypervisorCommand::Adopt { hypervisor, vm, name } => {
+            adopt(session, &hypervisor, &vm, name).await
+        }
+        HypervisorCommand::Release { hypervisor, vm, yes } => {
+            prompt::confirm(&format!("Stop managing VM \"{vm}\" and its snapshots?"), yes)?;
+            let path = format!("{}/release", NOUN.path(&session.project, &hypervisor));
+            let body = json!({"vm": vm, "project": session.project});
+            let response = session.client.call(ApiRequest::post(path, &body)).await?;
+            session.report(&format!("VM \"{vm}\" released"), &response.value)
+        }
+        HypervisorCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
+    }
+}
+
+/// Selects the discovered VMs of one hypervisor.
+pub fn vms_of(hypervisor: &str) -> ListArgs {
+    ListArgs { labels: vec![format!("{LABEL}={hypervisor}")], ..ListArgs::default() }
+}
+
+async fn add(session: &Session, args: &AddArgs) -> Result<()> {
+    let mut spec = args.settings.spec(true)?;
+    spec["kind"] = json!(args.kind);
+    spec["url"] = json!(args.url);
+    spec["user"] = json!(args.user);
+    session.create(&NOUN, &draft(&args.hypervisor, &args.settings.labels, &spec)).await?;
+    let connected = wait_until_connected(session, &args.hypervisor, "added").await;
+    if connected.as_ref().is_err_and(|failure| failure.exit != TIMEOUT) {
+        // The corrected command can then be run again.
+        let path = NOUN.path(&session.project, &args.hypervisor);
+        if session.client.call(ApiRequest::delete(path)).await.is_err() {
+            output::note(format!("{} was kept", NOUN.display_name(&args.hypervisor)));
+        }
+    }
+    connected
+}
+
+async fn wait_until_connected(session: &Session, name: &str, done: &str) -> Result<()> {
+    let shown = NOUN.display_name(name);
+    for _ in 0..POLLS_MAX {
+        let value = session.read(&NOUN, name).await?;
+        let status = decode::<Object<Hypervisor>>(&value)?.status;
+        match status.state {
+            HypervisorState::Connecting => tokio::time::sleep(POLL_INTERVAL).await,
+            HypervisorState::Ready => {
+                let HypervisorConnection { product, hosts, vms, .. } =
+                    status.connection.unwrap_or_default();
+                let sentence = format!("{shown} {done}: {product}, hosts: {hosts}, VMs: {vms}");
+                return session.report(&sentence, &value);
+            }
+            HypervisorState::Unreachable => {
+                let reason = status.reason.unwrap_or_default();
+                return Err(Failure::failed(format!("{shown} is unreachable: {reason}")));
+            }
+        }
+    }
+    Err(Failure::new(TIMEOUT, format!("no node has connected to {shown} yet"))
+        .hint(format!("see `novacron hypervisor show {name}`")))
+}
+
+async fn adopt(session: &Session, hypervisor: &str, vm: &str, name: Option<String>) -> Result<()> {
+    // The default name comes from the VM's name, and `vm` may be its ID.
+    let found = find_vm(session, hypervisor, vm).await?;
+    let name = name.unwrap_or_else(|| to_label(&found.name));
+    if name.is_empty() {
+        return Err(Failure::usage("no name can be derived from the VM's").hint("add --name"));
+    }
+    let body = json!({"vm": found.id, "project": session.project, "name": name});
+    let path = format!("{}/adopt", NOUN.path(&session.project, hypervisor));
+    session.client.call(ApiRequest::post(path, &body)).await?;
+    let adopted = session.read(&super::vm::NOUN, &name).await?;
+    session.report(&format!("VM \"{name}\" adopted, and protected against deletion"), &adopted)
+}
+
+/// Finds a discovered VM by its name or ID.
+pub async fn find_vm(session: &Session, hypervisor: &str, vm: &str) -> Result<VmInfo> {
+    session.read(&NOUN, hypervisor).await?;
+    let collection = DISCOVERED.collection(&session.project);
+    let all = list::objects(session, &collection, &vms_of(hypervisor), |_| true).await?;
+    let all = all.iter().map(|value| Ok(decode::<Object<DiscoveredVm>>(value)?.spec.vm));
+    let all = all.collect::<Result<Vec<VmInfo>>>()?;
+    Ok(discovered::find(&all, hypervisor, vm)?.clone())
+}

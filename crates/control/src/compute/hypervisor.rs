@@ -1,0 +1,269 @@
+//! Remote hypervisors: admission, and the choice of the gateway node.
+//!
+//! The gateway is a member with a replica, because only those can decrypt the password. It is
+//! replaced once its node lease has expired. Each of its transactions requires that the `gateway`
+//! section is unchanged, so a replaced gateway can no longer write.
+
+pub mod inventory;
+
+use novacron_model::cluster::node::NodeState;
+use novacron_model::compute::hypervisor::{
+    HypervisorGateway, HypervisorSpec, HypervisorStatus, RemoteHost,
+};
+use novacron_model::request::Draft;
+use novacron_model::{
+    DiscoveredVm, Error, Hypervisor, Level, Name, Node, Object, Result, Seconds, Time, Vm, key,
+};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+
+use crate::admission::{
+    Admitted, DeleteOptions, Request, Resource, display_keys, immutable_field, require_unchanged,
+    require_unchanged_record,
+};
+use crate::cluster::data_key::key_holders;
+use crate::cluster::health::HEALTH;
+use crate::events::{self, CONTROL, EventDraft};
+use crate::plan::Plan;
+use crate::storage::storage_placement::{is_awaited, is_witness};
+
+/// Status section with the gateway node.
+pub const GATEWAY: &str = "gateway";
+/// Status section of a node or VM on a remote hypervisor.
+pub(crate) const REMOTE: &str = "remote";
+const CONNECTION: &str = "connection";
+
+/// Index of the managed VMs by hypervisor name, on their spec.
+pub const VMS_INDEX: &str = "hypervisor";
+/// Index of the managed VMs by the name of their discovered VM, on `vm#remote`.
+pub const COUNTERPART_INDEX: &str = "counterpart";
+/// Index of the nodes by hypervisor name, on `node#remote`.
+const HOSTS_INDEX: &str = "host-of";
+
+const TEXT_BYTES_MAX: usize = 256;
+const LIST_MAX: usize = 256;
+const CA_BYTES_MAX: usize = 64 << 10;
+/// How often a hypervisor without a usable gateway is reconsidered.
+const NO_NODE_RETRY: Seconds = Seconds(5);
+
+impl Resource for Hypervisor {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        let mut txn = Txn::new();
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        let mut spec = draft.spec;
+        check_spec(request, &mut spec, None)?;
+        let hypervisor = Object::<Self> { meta, spec, status: HypervisorStatus::default() };
+        request.put_new(&mut txn, &hypervisor, Vec::new())?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        mut new: Object<Self>,
+    ) -> Result<Admitted> {
+        if old.spec.kind != new.spec.kind {
+            return Err(immutable_field("spec.kind").hint("add another hypervisor"));
+        }
+        check_spec(request, &mut new.spec, Some(&old.spec))?;
+        let mut txn = Txn::new();
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
+    }
+
+    /// Removes its nodes and discovered VMs too. Nothing on the hypervisor changes.
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        let (state, name) = (request.state, old.name());
+        let managed = state.indexed(VMS_INDEX, name, "");
+        if !managed.is_empty() {
+            let message = format!("hypervisor \"{name}\" still runs {}", display_keys(&managed));
+            return Err(Error::conflict(message)
+                .hint("delete them, or keep them there with `novacron hypervisor release`"));
+        }
+        let unused = Precondition::NoIndex(VMS_INDEX.to_owned(), name.to_owned());
+        let mut txn = Txn::new().require(unused);
+        // The gateway writes this section with every change of the inventory.
+        require_unchanged_record(&mut txn, state, &section_key(name, CONNECTION));
+        let prefix = discovered_prefix(name);
+        txn.deletes.extend(state.scan(&prefix, &prefix).map(|record| record.key.clone()));
+        for (node, _) in hosts(state, name) {
+            object::remove(&mut txn, state, None, &node);
+        }
+        request.remove(&mut txn, old)?;
+        Ok(Admitted::done(txn))
+    }
+}
+
+impl Resource for DiscoveredVm {
+    fn create(_request: &mut Request<'_>, _draft: Draft<Self>) -> Result<Admitted> {
+        Err(Error::unsupported("discovered VMs cannot be created directly"))
+    }
+
+    fn complete(state: &Snapshot, discovered: &mut Object<Self>) {
+        discovered.status.managed_as = manager(state, discovered.name()).map(|vm| vm.reference());
+    }
+}
+
+/// Validates the spec and encrypts its password.
+fn check_spec(
+    request: &Request<'_>,
+    spec: &mut HypervisorSpec,
+    old: Option<&HypervisorSpec>,
+) -> Result<()> {
+    if !spec.kind.is_remote() {
+        return Err(Error::invalid("spec.kind", "the kind must be vsphere or hyperv"));
+    }
+    check_url(&spec.url)?;
+    check_text("spec.user", &spec.user)?;
+    spec.datastore.iter().try_for_each(|name| check_text("spec.datastore", name))?;
+    spec.networks.iter().try_for_each(|name| check_text("spec.networks", name))?;
+    if spec.networks.len().max(spec.projects.len()) > LIST_MAX {
+        let message = format!("a hypervisor has at most {LIST_MAX} networks and projects");
+        return Err(Error::invalid("spec", message));
+    }
+    check_trust(spec)?;
+    // Otherwise a stored password could be sent to another server.
+    let same_server = |old: &&HypervisorSpec| {
+        (&old.url, &old.fingerprint, &old.ca) == (&spec.url, &spec.fingerprint, &spec.ca)
+    };
+    let existing = old.filter(same_server).and_then(|old| old.password.clone());
+    let field = "spec.password";
+    let hint = "give it with --password-stdin, also when the URL or the certificate changes";
+    let password = request.secret(field, spec.password.take(), existing);
+    let missing = || Error::invalid(field, "the password is required").hint(hint);
+    spec.password = Some(password.map_err(|error| error.hint(hint))?.ok_or_else(missing)?);
+    Ok(())
+}
+
+fn check_url(url: &str) -> Result<()> {
+    let only = |text: &str, extra: &str| {
+        text.chars().all(|c| c.is_ascii_alphanumeric() || extra.contains(c))
+    };
+    let rest = url.strip_prefix("https://").unwrap_or_default();
+    let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
+    if url.len() <= TEXT_BYTES_MAX && !host.is_empty() && only(host, ".-_:[]") && only(path, "-_/")
+    {
+        return Ok(());
+    }
+    Err(Error::invalid("spec.url", "the URL must have the form https://HOST[:PORT][/PATH]")
+        .hint("such as https://vcenter.example.com"))
+}
+
+fn check_text(field: &str, text: &str) -> Result<()> {
+    if (1..=TEXT_BYTES_MAX).contains(&text.len()) && !text.chars().any(char::is_control) {
+        return Ok(());
+    }
+    let message = format!("{field} must be 1 to {TEXT_BYTES_MAX} bytes without control characters");
+    Err(Error::invalid(field, message))
+}
+
+/// Checks the CA certificates, and normalizes the fingerprint to lower-case hex digits.
+fn check_trust(spec: &mut HypervisorSpec) -> Result<()> {
+    if spec.ca.is_some() && spec.fingerprint.is_some() {
+        return Err(Error::invalid("spec.ca", "give either a CA or a fingerprint, not both"));
+    }
+    if let Some(fingerprint) = &mut spec.fingerprint {
+        *fingerprint = fingerprint.trim().replace(':', "").to_ascii_lowercase();
+        if fingerprint.len() != 64 || !fingerprint.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            let message = "the fingerprint must be a SHA-256 hash: 64 hexadecimal digits";
+            return Err(Error::invalid("spec.fingerprint", message)
+                .hint("`openssl x509 -noout -fingerprint -sha256` prints it"));
+        }
+    }
+    let is_pem = |ca: &str| {
+        ca.len() <= CA_BYTES_MAX
+            && !ca.contains("PRIVATE KEY")
+            && CertificateDer::from_pem_slice(ca.as_bytes()).is_ok()
+    };
+    if spec.ca.as_deref().is_some_and(|ca| !is_pem(ca)) {
+        let message = "the CA must be at most 64 KiB of PEM certificates, without a private key";
+        return Err(Error::invalid("spec.ca", message));
+    }
+    Ok(())
+}
+
+/// Refuses an operation that needs the node's daemon.
+pub fn check_local(node: &Object<Node>) -> Result<()> {
+    let Some(remote) = &node.status.remote else { return Ok(()) };
+    let message = format!(
+        "driver {} does not support this operation on node \"{}\"",
+        remote.driver,
+        node.name()
+    );
+    Err(Error::unsupported(message)
+        .hint(format!("use the tools of hypervisor \"{}\"", remote.hypervisor)))
+}
+
+/// The key of a status section of a hypervisor.
+pub fn section_key(hypervisor: &str, section: &str) -> String {
+    key::section(&key::object::<Hypervisor>(None, hypervisor), section)
+}
+
+fn discovered_prefix(hypervisor: &str) -> String {
+    key::object::<DiscoveredVm>(None, &format!("{hypervisor}."))
+}
+
+/// The nodes that stand for a hypervisor's hosts.
+pub fn hosts(state: &Snapshot, hypervisor: &str) -> Vec<(Object<Node>, RemoteHost)> {
+    let nodes = object::indexed::<Node>(state, HOSTS_INDEX, hypervisor).into_iter();
+    nodes.filter_map(|node| node.status.remote.clone().map(|remote| (node, remote))).collect()
+}
+
+/// The VM that manages the discovered VM with this name.
+pub(crate) fn manager(state: &Snapshot, discovered: &str) -> Option<Object<Vm>> {
+    object::indexed::<Vm>(state, COUNTERPART_INDEX, discovered).into_iter().next()
+}
+
+/// The keys of all hypervisors, whose gateways may change when a node does.
+pub(crate) fn all(state: &Snapshot) -> Vec<Key> {
+    let prefix = key::prefix::<Hypervisor>(None);
+    let keys = state.scan(&prefix, &prefix).map(|record| record.key.clone());
+    keys.filter(|key| key.section().is_none()).collect()
+}
+
+/// Assigns a gateway node, and another one when that node is lost or no longer has a replica.
+pub(crate) fn plan(state: &Snapshot, hypervisor_key: &str, now: Time) -> Result<Plan> {
+    let Some(hypervisor) = object::by_key::<Hypervisor>(state, hypervisor_key)? else {
+        return Ok(Plan::default());
+    };
+    let (candidates, old) = (gateway_candidates(state), hypervisor.status.gateway.as_ref());
+    if old.is_some_and(|old| candidates.iter().any(|(name, _)| *name == old.node)) {
+        return Ok(Plan::default());
+    }
+    let Some((node, _)) = candidates.into_iter().min_by_key(|(_, is_ready)| !*is_ready) else {
+        return Ok(Plan::wake(now.plus(NO_NODE_RETRY)));
+    };
+    let mut txn = Txn::new();
+    require_unchanged(&mut txn, None, &hypervisor);
+    require_unchanged_record(&mut txn, state, &key::section(hypervisor_key, GATEWAY));
+    if let Some(old) = old {
+        // The old gateway gets no new lease while this record says that it is lost.
+        let node_key = key::object::<Node>(None, old.node.as_str());
+        require_unchanged_record(&mut txn, state, &key::section(&node_key, HEALTH));
+        let name = hypervisor.name();
+        let text = format!("node \"{node}\" took over hypervisor \"{name}\" from \"{}\"", old.node);
+        let (level, kind) = (Level::Warning, "hypervisor.taken_over");
+        let object = Some(hypervisor.reference());
+        events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
+    }
+    let gateway = HypervisorGateway { node, epoch: old.map_or(1, |old| old.epoch + 1) };
+    object::put_section(&mut txn, state, hypervisor_key, GATEWAY, &gateway, Vec::new())?;
+    Ok(Plan::commit(txn))
+}
+
+/// The members that can be gateways, and whether each one's node is ready.
+fn gateway_candidates(state: &Snapshot) -> Vec<(Name, bool)> {
+    let candidate = |name: &str| {
+        let node = object::get::<Node>(state, None, name).ok()?;
+        let is_lost = node.as_ref().is_some_and(|node| node.status.is_lost());
+        let is_ready = node.is_some_and(|node| node.status.state == NodeState::Ready);
+        let is_usable = !is_lost && !is_witness(state, name) && !is_awaited(state, name);
+        is_usable.then_some((Name::new(name).ok()?, is_ready))
+    };
+    key_holders(state).iter().filter_map(|member| candidate(member.name())).collect()
+}

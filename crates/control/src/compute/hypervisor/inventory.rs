@@ -1,0 +1,206 @@
+//! Copies a hypervisor's inventory into the store: hosts as nodes, and VMs as discovered VMs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use novacron_model::cluster::node::{NodeSpec, NodeStatus};
+use novacron_model::compute::hypervisor::discovered::{
+    self, DiscoveredVmSpec, DiscoveredVmStatus, object_name,
+};
+use novacron_model::compute::hypervisor::inventory::{HostInfo, HostState, VmInfo};
+use novacron_model::compute::hypervisor::{HypervisorConnection, RemoteHost, to_label};
+use novacron_model::{
+    DiscoveredVm, Error, Hypervisor, Level, Meta, Name, Node, Object, Result, Time, key,
+};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::{CONNECTION, HOSTS_INDEX, REMOTE, discovered_prefix, hosts};
+use crate::cluster::node::self_registered_meta;
+use crate::events::{self, CONTROL, EventDraft};
+use crate::index::{self, row};
+
+/// A hypervisor's hosts and VMs, by their IDs.
+#[derive(Debug, Clone, Default)]
+pub struct Inventory {
+    pub product: String,
+    pub hosts: BTreeMap<String, HostInfo>,
+    pub vms: BTreeMap<String, VmInfo>,
+}
+
+/// The stored VMs of a hypervisor.
+pub fn stored_vms(state: &Snapshot, hypervisor: &str) -> Vec<VmInfo> {
+    let prefix = discovered_prefix(hypervisor);
+    let read = |key: &Key| object::get_spec::<DiscoveredVm>(state, key.as_str()).ok().flatten();
+    let stored = state.scan(&prefix, &prefix).filter_map(|record| read(&record.key));
+    stored.map(|discovered| discovered.spec.vm).collect()
+}
+
+/// Builds the transactions of a gateway that uses this generation of `hypervisor`.
+pub struct Mirror<'a> {
+    pub state: &'a Snapshot,
+    pub hypervisor: &'a Object<Hypervisor>,
+    pub now: Time,
+    pub fresh_uid: fn() -> Uuid,
+}
+
+impl Mirror<'_> {
+    /// Creates, updates or removes the discovered VMs with these IDs.
+    pub fn vms(&self, inventory: &Inventory, ids: &[String]) -> Result<Txn> {
+        let (mut txn, hypervisor) = (Txn::new(), Name::new(self.hypervisor.name())?);
+        for id in ids {
+            let name = object_name(hypervisor.as_str(), id);
+            let old = object::get::<DiscoveredVm>(self.state, None, &name)?;
+            let spec =
+                |vm: &VmInfo| DiscoveredVmSpec { hypervisor: hypervisor.clone(), vm: vm.clone() };
+            match (old, inventory.vms.get(id)) {
+                (Some(old), Some(vm)) if old.spec.vm != *vm => {
+                    let new = Object { spec: spec(vm), ..old.clone() };
+                    let rows = object::label_rows(&old.meta);
+                    object::update(&mut txn, self.state, None, &old, &new, rows)?;
+                }
+                (Some(old), None) => object::remove(&mut txn, self.state, None, &old),
+                (None, Some(vm)) => {
+                    let (meta, status) = (self.meta(name)?, DiscoveredVmStatus::default());
+                    let new = Object::<DiscoveredVm> { meta, spec: spec(vm), status };
+                    object::create(&mut txn, None, &new, object::label_rows(&new.meta))?;
+                }
+                _ => {}
+            }
+        }
+        if !txn.is_empty() {
+            let unchanged = self.stored_connection()?.unwrap_or_default();
+            self.put_connection(&mut txn, &unchanged)?;
+        }
+        Ok(txn)
+    }
+
+    /// Records the hosts, and that the hypervisor is reachable. It follows [`Self::vms`], so a
+    /// ready hypervisor has its whole inventory.
+    pub fn reachable(&self, inventory: &Inventory) -> Result<Txn> {
+        let mut txn = Txn::new();
+        let known = hosts(self.state, self.hypervisor.name());
+        for (node, remote) in &known {
+            let host = match inventory.hosts.get(&remote.host.id) {
+                Some(host) => host.clone(),
+                None if self.state.indexed(index::NODE, node.name(), "").is_empty() => {
+                    let (name, value) = row(index::NODE, node.name());
+                    txn.preconditions.push(Precondition::NoIndex(name, value));
+                    object::remove(&mut txn, self.state, None, node);
+                    continue;
+                }
+                None => HostInfo { state: HostState::Disconnected, ..remote.host.clone() },
+            };
+            let new = RemoteHost { reachable: true, host, ..remote.clone() };
+            if new != *remote {
+                self.put_host(&mut txn, node.name(), &new)?;
+            }
+        }
+        let mut taken = BTreeSet::new();
+        for host in inventory.hosts.values() {
+            if known.iter().all(|(_, remote)| remote.host.id != host.id) {
+                self.add_host(&mut txn, host, &mut taken)?;
+            }
+        }
+        let connection = HypervisorConnection {
+            product: inventory.product.clone(),
+            hosts: inventory.hosts.len() as u64,
+            vms: inventory.vms.len() as u64,
+            ..HypervisorConnection::default()
+        };
+        self.record_contact(&mut txn, connection)?;
+        Ok(txn)
+    }
+
+    /// Records that the hypervisor is unreachable. Its inventory is kept.
+    pub fn unreachable(&self, error: &Error) -> Result<Txn> {
+        let mut txn = Txn::new();
+        for (node, remote) in hosts(self.state, self.hypervisor.name()) {
+            if remote.reachable {
+                self.put_host(&mut txn, node.name(), &RemoteHost { reachable: false, ..remote })?;
+            }
+        }
+        let old = self.stored_connection()?.unwrap_or_default();
+        self.record_contact(&mut txn, HypervisorConnection { error: Some(error.clone()), ..old })?;
+        Ok(txn)
+    }
+
+    fn record_contact(&self, txn: &mut Txn, mut new: HypervisorConnection) -> Result<()> {
+        let old = self.stored_connection()?;
+        let contacted = old.as_ref().filter(|old| old.generation > 0);
+        let same = contacted.filter(|old| old.error.is_some() == new.error.is_some());
+        new.generation = self.hypervisor.meta.generation;
+        new.since = same.map_or(self.now, |old| old.since);
+        if same.is_none() {
+            let name = self.hypervisor.name();
+            let (level, kind, text) = match &new.error {
+                None => (Level::Info, "hypervisor.ready", "is connected".to_owned()),
+                Some(error) => {
+                    (Level::Error, "hypervisor.unreachable", format!("is unreachable: {error}"))
+                }
+            };
+            let text = format!("hypervisor \"{name}\" {text}");
+            let object = Some(self.hypervisor.reference());
+            events::note(txn, self.now, EventDraft { actor: CONTROL, level, kind, object, text })?;
+        }
+        if txn.is_empty() && old.as_ref() == Some(&new) {
+            return Ok(());
+        }
+        self.put_connection(txn, &new)
+    }
+
+    fn stored_connection(&self) -> Result<Option<HypervisorConnection>> {
+        object::section(self.state, &self.key(), CONNECTION)
+    }
+
+    fn put_connection(&self, txn: &mut Txn, connection: &HypervisorConnection) -> Result<()> {
+        object::put_section(txn, self.state, &self.key(), CONNECTION, connection, Vec::new())
+    }
+
+    /// Names the node `HYPERVISOR-HOST`, without the host's domain if that is unambiguous.
+    fn add_host(&self, txn: &mut Txn, host: &HostInfo, taken: &mut BTreeSet<String>) -> Result<()> {
+        let hypervisor = self.hypervisor.name();
+        let is_address = host.name.starts_with(|c: char| c.is_ascii_digit());
+        let short = host.name.split('.').next().filter(|_| !is_address).unwrap_or(&host.name);
+        let names = [
+            format!("{hypervisor}-{short}"),
+            format!("{hypervisor}-{}", host.name),
+            format!("{}-{hypervisor}", host.id),
+            format!("host-{}", (self.fresh_uid)()),
+        ];
+        let is_free = |name: &String| {
+            !taken.contains(name) && self.state.get(&key::object::<Node>(None, name)).is_none()
+        };
+        let name = names.iter().map(|name| to_label(name)).find(is_free).unwrap_or_default();
+        let (spec, status) = (NodeSpec::default(), NodeStatus::default());
+        let node = Object::<Node> { meta: self.meta(name.clone())?, spec, status };
+        object::create(txn, None, &node, object::label_rows(&node.meta))?;
+        let remote = RemoteHost {
+            hypervisor: Name::new(hypervisor)?,
+            driver: self.hypervisor.spec.kind,
+            reachable: true,
+            host: host.clone(),
+        };
+        self.put_host(txn, &name, &remote)?;
+        taken.insert(name);
+        Ok(())
+    }
+
+    fn put_host(&self, txn: &mut Txn, node: &str, remote: &RemoteHost) -> Result<()> {
+        let rows = vec![row(HOSTS_INDEX, self.hypervisor.name())];
+        object::put_section(txn, self.state, &key::object::<Node>(None, node), REMOTE, remote, rows)
+    }
+
+    fn meta(&self, name: String) -> Result<Meta> {
+        let hypervisor = Name::new(self.hypervisor.name())?;
+        Ok(Meta {
+            name,
+            owner: format!("hypervisor {hypervisor}"),
+            labels: [(discovered::LABEL.to_owned(), hypervisor.to_string())].into(),
+            ..self_registered_meta(&hypervisor, (self.fresh_uid)(), self.now)
+        })
+    }
+
+    fn key(&self) -> String {
+        key::object::<Hypervisor>(None, self.hypervisor.name())
+    }
+}

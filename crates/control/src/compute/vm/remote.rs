@@ -1,0 +1,212 @@
+//! VMs on remote hypervisors: admission of changes and migrations, and the goals of their tasks.
+//!
+//! Such a VM has no volumes or ports, and neither the scheduler nor an agent handles it. Admission
+//! places it on a host, and the hypervisor's gateway node runs [`ManagedVm`] for it.
+
+mod adopt;
+mod create;
+mod decide;
+mod report;
+
+use novacron_model::cluster::node::NodeState;
+use novacron_model::compute::hypervisor::RemoteHost;
+use novacron_model::compute::vm::remote::Relocation;
+use novacron_model::compute::vm::{MigrationMode, Run, VmSpec, VmState};
+use novacron_model::request::MigrateRequest;
+use novacron_model::task::Action;
+use novacron_model::{Bytes, Code, Error, Name, Node, Object, Result, Task, Vm, key};
+use novacron_store::{Snapshot, Txn, object};
+use serde_json::Value;
+
+use super::{check, check_not_deleting_or_migrating, node, put_spec, schedule};
+use crate::admission::{Admitted, Request, check_not_deleting, immutable_field};
+use crate::compute::{capacity, hypervisor};
+use crate::task::{self, Verdict};
+
+pub use adopt::{adopt, release};
+pub(super) use create::{clone, create};
+pub use decide::{ManagedVm, Observation, Operation, Step};
+
+/// Status section with a requested migration.
+const RELOCATION: &str = "relocation";
+const CPUS_MAX: u32 = 1024;
+
+/// The name of a VM's hypervisor.
+pub fn hypervisor_of(vm: &Object<Vm>) -> Option<&Name> {
+    vm.spec.remote.as_ref()?.hypervisor.as_ref()
+}
+
+/// Refuses requests while the VM's state is unknown or its hypervisor migrates it.
+pub(super) fn check_available(vm: &Object<Vm>) -> Result<()> {
+    let name = vm.name();
+    if vm.status.state == VmState::Unknown {
+        let reason = vm.status.reason.as_deref().unwrap_or_default();
+        return Err(Error::unavailable(format!("the state of VM \"{name}\" is unknown: {reason}"))
+            .hint("try again when it is reachable; see `novacron hypervisor list`"));
+    }
+    if vm.status.relocation.is_some() {
+        return Err(Error::conflict(format!("VM \"{name}\" is being migrated")));
+    }
+    Ok(())
+}
+
+pub(super) fn update(
+    request: &Request<'_>,
+    old: &Object<Vm>,
+    mut new: Object<Vm>,
+) -> Result<Admitted> {
+    check_not_deleting(old)?;
+    if old.spec != new.spec {
+        check_available(old)?;
+        if old.spec.remote != new.spec.remote {
+            return Err(immutable_field("spec.remote"));
+        }
+        check_settings(&mut new.spec, &old.spec)?;
+        super::update::check_quota_shrink(request, old, &new.spec)?;
+        if new.spec.run == Run::Paused && !super::is_live(old) {
+            return Err(Error::invalid("spec.run", "only a running VM can be paused"));
+        }
+    }
+    let mut txn = Txn::new();
+    if old.spec.run != new.spec.run {
+        super::update::handle_run_change(request, &mut txn, &request.project_ref()?, old, &new)?;
+    }
+    request.put_changed(&mut txn, old, &new, None)?;
+    Ok(Admitted::done(txn))
+}
+
+/// Validates the settings that a remote driver supports, and requires all others to equal `base`.
+fn check_settings(spec: &mut VmSpec, base: &VmSpec) -> Result<()> {
+    check::round_memory(spec);
+    if spec.snapshots.is_some() {
+        let capability = novacron_model::compute::driver::Capability::Snapshots;
+        base.driver.require(capability).map_err(|error| error.at("spec.snapshots"))?;
+    }
+    let supported = VmSpec {
+        run: spec.run,
+        cpus: spec.cpus,
+        memory: spec.memory,
+        protected: spec.protected,
+        snapshots: spec.snapshots,
+        notes: spec.notes.clone(),
+        ..base.clone()
+    };
+    if supported != *spec {
+        let (given, supported) = (serde_json::json!(spec), serde_json::json!(supported));
+        let mut fields = [&given, &supported].into_iter().filter_map(Value::as_object).flatten();
+        let field = fields.find(|(name, _)| given[name.as_str()] != supported[name.as_str()]);
+        let field = format!("spec.{}", field.map_or("", |(name, _)| name.as_str()));
+        let message = format!("driver {} does not support setting {field}", base.driver);
+        return Err(Error::unsupported(message).at(field).hint("see docs/hypervisors.md"));
+    }
+    if !(1..=CPUS_MAX).contains(&spec.cpus) {
+        let message = format!("a VM has between 1 and {CPUS_MAX} CPUs");
+        return Err(Error::invalid("spec.cpus", message));
+    }
+    let (min, max) = (Bytes::mib(16), Bytes::gib(64 << 10));
+    if !(min..=max).contains(&spec.memory) {
+        let message = format!("a VM has between {min} and {max} of memory");
+        return Err(Error::invalid("spec.memory", message));
+    }
+    if spec.notes.chars().count() > 8192 {
+        return Err(Error::invalid("spec.notes", "the notes are longer than 8192 characters"));
+    }
+    schedule::check(spec)
+}
+
+/// The connected host that is large enough for the VM and has the most unallocated memory.
+fn choose_host(
+    state: &Snapshot,
+    hypervisor: &Name,
+    spec: &VmSpec,
+    is_allowed: impl Fn(&Object<Node>) -> bool,
+) -> Result<(Object<Node>, RemoteHost)> {
+    let mut hosts = hypervisor::hosts(state, hypervisor.as_str());
+    hosts.retain(|(node, remote)| {
+        let fits = remote.host.cpus >= spec.cpus && remote.host.memory >= spec.memory;
+        fits && node.status.state == NodeState::Ready && is_allowed(node)
+    });
+    let free = |(node, remote): &(Object<Node>, RemoteHost)| {
+        let allocated = capacity::allocated(state, node.name()).memory;
+        i128::from(remote.host.memory.0) - i128::from(allocated.0)
+    };
+    hosts.into_iter().rev().max_by_key(free).ok_or_else(|| {
+        let (cpus, memory) = (spec.cpus, spec.memory);
+        let message = format!(
+            "hypervisor \"{hypervisor}\" has no eligible host with {cpus} CPUs and {memory}"
+        );
+        Error::new(Code::Exhausted, message).hint("`novacron node list` shows its hosts")
+    })
+}
+
+/// Asks the hypervisor to move the VM to another of its hosts.
+pub(super) fn migrate(
+    request: &mut Request<'_>,
+    vm: &Object<Vm>,
+    body: &MigrateRequest,
+) -> Result<Admitted> {
+    check_not_deleting_or_migrating(vm)?;
+    let mode =
+        body.mode.filter(|mode| matches!(mode, MigrationMode::Auto | MigrationMode::PreCopy));
+    if *body != (MigrateRequest { to: body.to.clone(), mode, ..MigrateRequest::default() }) {
+        let message =
+            format!("driver {} supports no migration option but the target", vm.spec.driver);
+        return Err(Error::unsupported(message));
+    }
+    let exists = vm.status.remote.as_ref().is_some_and(|remote| remote.vm.is_some());
+    let Some(hypervisor) = hypervisor_of(vm).filter(|_| exists) else {
+        return Err(Error::conflict(format!("VM \"{}\" has not been created yet", vm.name())));
+    };
+    if let Some(to) = &body.to {
+        let target = object::expect::<Node>(request.state, None, to.as_str())?;
+        if node(vm) == Some(to) {
+            return Err(Error::conflict(format!("VM \"{}\" is on \"{to}\" already", vm.name())));
+        }
+        if target.status.remote.is_none_or(|remote| remote.hypervisor != *hypervisor) {
+            let message = format!("node \"{to}\" is not a host of hypervisor \"{hypervisor}\"");
+            return Err(Error::invalid("to", message)
+                .hint("to move the VM to QEMU, stop it and use `novacron import --from`"));
+        }
+    }
+    let is_allowed = |target: &Object<Node>| {
+        node(vm).is_none_or(|from| from.as_str() != target.name())
+            && body.to.as_ref().is_none_or(|to| to.as_str() == target.name())
+    };
+    let (target, remote) = choose_host(request.state, hypervisor, &vm.spec, is_allowed)?;
+    let relocation = Relocation { to: Name::new(target.name())?, host: remote.host.id };
+    let mut txn = Txn::new();
+    let new = put_spec(&mut txn, request.state, vm, vm.clone(), None)?;
+    let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
+    object::put_section(&mut txn, request.state, &vm_key, RELOCATION, &relocation, Vec::new())?;
+    let task = task::begin(request, &mut txn, Action::Migrate, &new, 0)?;
+    Ok(Admitted::task(txn, task))
+}
+
+/// A task is done once the gateway has carried out all of the task's generation.
+pub(crate) fn verdict(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
+    let Some(runtime) = &vm.status.runtime else { return Verdict::Wait };
+    let generation = task.spec.generation;
+    if let Some(failure) = runtime.failure.as_ref().filter(|it| it.generation >= generation) {
+        return Verdict::Failed(failure.error.clone());
+    }
+    if runtime.observed_generation < generation {
+        return Verdict::Wait;
+    }
+    let wanted = match task.spec.action {
+        Action::Start | Action::Resume => Run::Running,
+        Action::Stop => Run::Stopped,
+        Action::Pause => Run::Paused,
+        _ => vm.spec.run,
+    };
+    if wanted == vm.spec.run {
+        return Verdict::Done;
+    }
+    let message = format!("a later change of VM \"{}\" superseded the request", vm.name());
+    Verdict::Cancelled(Some(Error::conflict(message)))
+}
+
+/// Why the hypervisor refused to delete the VM. The gateway keeps trying.
+pub(crate) fn deletion_error(vm: &Object<Vm>) -> Option<Error> {
+    let failure = vm.status.runtime.as_ref()?.failure.as_ref()?;
+    (vm.spec.driver.is_remote() && failure.action == Action::Delete).then(|| failure.error.clone())
+}

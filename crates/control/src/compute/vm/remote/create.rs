@@ -1,0 +1,250 @@
+//! Admission of new VMs on a remote hypervisor: empty, from a template, or cloned.
+
+use novacron_model::compute::driver::Capability;
+use novacron_model::compute::hypervisor::HypervisorState;
+use novacron_model::compute::hypervisor::discovered;
+use novacron_model::compute::hypervisor::inventory::VmInfo;
+use novacron_model::compute::vm::remote::{RemoteSpec, RemoteStatus};
+use novacron_model::compute::vm::{Firmware, Placement, ROOT_DISK, Run, VmSpec, VmStatus};
+use novacron_model::request::{CloneRequest, Draft, DraftMeta};
+use novacron_model::task::Action;
+use novacron_model::text::excerpt;
+use novacron_model::{Bytes, Error, Hypervisor, MilliCpu, Name, Node, Object, Result, Vm, key};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+
+use super::super::{PLACEMENT, check_not_deleting_or_migrating, node};
+use super::{check_settings, choose_host};
+use crate::admission::{Admitted, Request, require_unchanged};
+use crate::compute::capacity::{self, VmAllocation};
+use crate::compute::hypervisor::{REMOTE, VMS_INDEX, inventory};
+use crate::index::{self, row};
+use crate::task;
+
+const DISKS_MAX: usize = 15;
+const NICS_MAX: usize = 8;
+const DISK_SIZE_MAX: Bytes = Bytes::gib(62 << 10);
+
+pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
+    let mut spec = draft.spec;
+    let mut remote = spec.remote.take().unwrap_or_default();
+    let base = VmSpec {
+        driver: spec.driver,
+        firmware: spec.firmware,
+        nics: Some(Vec::new()),
+        ..VmSpec::default()
+    };
+    spec.nics.get_or_insert_default();
+    // Every remote driver has UEFI, but the firmware cannot be changed later.
+    super::super::driver::check_spec(&VmSpec { firmware: Firmware::Bios, ..spec.clone() })?;
+    check_settings(&mut spec, &base)?;
+    let hypervisor = usable_hypervisor(request, &spec, remote.hypervisor.as_ref())?;
+    let name = Name::new(hypervisor.name())?;
+    let template = find_template(request.state, &spec, &name, &remote)?;
+    match &template {
+        Some(template) => copy_devices(template, &mut spec, &mut remote),
+        None => fill_devices(&hypervisor, &mut remote)?,
+    }
+    // A template's disks may be on storage that only its own host can read.
+    let holds_template = |node: &Object<Node>| {
+        let host = node.status.remote.as_ref().map(|remote| &remote.host.id);
+        template.as_ref().is_none_or(|template| host == Some(&template.host))
+    };
+    let (host, _) = choose_host(request.state, &name, &spec, holds_template)
+        .or_else(|_| choose_host(request.state, &name, &spec, |_| true))?;
+    spec.remote = Some(RemoteSpec { hypervisor: Some(name), ..remote });
+    let source = template.map(|template| template.id);
+    admit(request, &hypervisor, &host, Draft { meta: draft.meta, spec }, source)
+}
+
+/// Clones a VM on its own host.
+pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
+    check_not_deleting_or_migrating(vm)?;
+    if body.snapshot.is_some() {
+        let message = format!("driver {} does not support cloning a snapshot", vm.spec.driver);
+        return Err(Error::unsupported(message).at("snapshot"));
+    }
+    let source = vm.status.remote.as_ref().and_then(|remote| remote.vm.as_ref());
+    let (Some(source), Some(mut remote), Some(host)) = (source, vm.spec.remote.clone(), node(vm))
+    else {
+        return Err(Error::conflict(format!("VM \"{}\" has not been created yet", vm.name())));
+    };
+    let hypervisor = usable_hypervisor(request, &vm.spec, remote.hypervisor.as_ref())?;
+    let host = object::expect::<Node>(request.state, None, host.as_str())?;
+    let mut spec = VmSpec { run: body.run, protected: false, ..vm.spec.clone() };
+    copy_devices(source, &mut spec, &mut remote);
+    spec.remote = Some(remote);
+    let meta = DraftMeta {
+        name: body.name.to_string(),
+        labels: vm.meta.labels.clone(),
+        annotations: vm.meta.annotations.clone(),
+    };
+    admit(request, &hypervisor, &host, Draft { meta, spec }, Some(source.id.clone()))
+}
+
+fn admit(
+    request: &mut Request<'_>,
+    hypervisor: &Object<Hypervisor>,
+    host: &Object<Node>,
+    draft: Draft<Vm>,
+    source: Option<String>,
+) -> Result<Admitted> {
+    if draft.spec.run == Run::Paused {
+        return Err(Error::invalid("spec.run", "a new VM must be running or stopped"));
+    }
+    let mut txn = Txn::new();
+    let meta = request.new_meta::<Vm>(&mut txn, draft.meta)?;
+    // The random end of the UID lets a gateway recognize a VM whose creation was not recorded.
+    let name = format!("{}-{}", meta.name, &meta.uid.simple().to_string()[20..]);
+    let vm = Object::<Vm> { meta, spec: draft.spec, status: VmStatus::default() };
+    let vm_key = put_placed(request, &mut txn, hypervisor, host, &vm)?;
+    let status = RemoteStatus { name, source, adopted: false, vm: None };
+    object::put_section(&mut txn, request.state, &vm_key, REMOTE, &status, Vec::new())?;
+    let task = task::begin(request, &mut txn, Action::Create, &vm, 0)?;
+    Ok(Admitted::task(txn, task))
+}
+
+/// Writes a new VM and its placement, and returns its key.
+pub(super) fn put_placed(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    hypervisor: &Object<Hypervisor>,
+    host: &Object<Node>,
+    vm: &Object<Vm>,
+) -> Result<String> {
+    require_unchanged(txn, None, hypervisor);
+    request.put_new(txn, vm, vec![row(VMS_INDEX, hypervisor.name())])?;
+    let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
+    place(txn, request.state, &vm_key, vm, host)?;
+    Ok(vm_key)
+}
+
+/// Places the VM on a host with the size in its spec. The hypervisor enforces the host's capacity.
+pub(super) fn place(
+    txn: &mut Txn,
+    state: &Snapshot,
+    vm_key: &str,
+    vm: &Object<Vm>,
+    host: &Object<Node>,
+) -> Result<()> {
+    let (old, node) = (vm.status.placement.as_ref(), Some(Name::new(host.name())?));
+    let placement = Placement {
+        epoch: old.map_or(1, |old| old.epoch + u64::from(old.node != node)),
+        node,
+        cpu: MilliCpu(u64::from(vm.spec.cpus) * 1000),
+        memory: vm.spec.memory,
+        ..Placement::default()
+    };
+    if old == Some(&placement) {
+        return Ok(());
+    }
+    txn.preconditions
+        .push(Precondition::Present(Key::from(key::object::<Node>(None, host.name()))));
+    txn.counters.extend(old.into_iter().flat_map(capacity::release));
+    txn.counters.extend(capacity::allocate(host, &VmAllocation::of(&placement)));
+    let rows = vec![row(index::NODE, host.name())];
+    object::put_section(txn, state, vm_key, PLACEMENT, &placement, rows)
+}
+
+/// The named hypervisor, or the only one, among those that the request's project may use.
+fn usable_hypervisor(
+    request: &Request<'_>,
+    spec: &VmSpec,
+    name: Option<&Name>,
+) -> Result<Object<Hypervisor>> {
+    let (project, driver) = (request.project_ref()?.name, spec.driver);
+    let mut usable = object::list::<Hypervisor>(request.state, None);
+    usable.retain(|it| {
+        it.spec.kind == driver
+            && it.spec.projects.contains(&project)
+            && name.is_none_or(|name| name.as_str() == it.name())
+    });
+    let field = "spec.remote.hypervisor";
+    if usable.len() > 1 {
+        let names: Vec<&str> = usable.iter().map(Object::name).collect();
+        let message = format!("project \"{project}\" may use several {driver} hypervisors");
+        let hint = format!("choose one with --hypervisor: {}", names.join(", "));
+        return Err(Error::invalid(field, message).hint(hint));
+    }
+    let Some(hypervisor) = usable.pop() else {
+        let named = name.map(|name| format!(" \"{name}\"")).unwrap_or_default();
+        let message = format!("project \"{project}\" may use no {driver} hypervisor{named}");
+        return Err(Error::invalid(field, message)
+            .hint("an administrator can add one, or allow the project; see docs/hypervisors.md"));
+    };
+    require_ready(&hypervisor)?;
+    Ok(hypervisor)
+}
+
+pub(super) fn require_ready(hypervisor: &Object<Hypervisor>) -> Result<()> {
+    if hypervisor.status.state == HypervisorState::Ready {
+        return Ok(());
+    }
+    let name = hypervisor.name();
+    Err(Error::unavailable(format!("hypervisor \"{name}\" is not connected"))
+        .hint(format!("`novacron hypervisor show {name}` shows the reason")))
+}
+
+/// Only templates are searched, so that a tenant can neither copy nor probe other VMs.
+fn find_template(
+    state: &Snapshot,
+    spec: &VmSpec,
+    hypervisor: &Name,
+    remote: &RemoteSpec,
+) -> Result<Option<VmInfo>> {
+    let Some(name) = &remote.template else { return Ok(None) };
+    let field = "spec.remote.template";
+    spec.driver.require(Capability::Clone).map_err(|error| error.at(field))?;
+    let mut templates = inventory::stored_vms(state, hypervisor.as_str());
+    templates.retain(|vm| vm.template);
+    let template = discovered::find(&templates, hypervisor.as_str(), name).map_err(|error| {
+        Error::invalid(field, error.message.replacen(" VM", " template", 1))
+            .hint("give the name or ID of a VM that is marked as a template there")
+    })?;
+    let (disks, networks) = devices(template);
+    if !(remote.disks.is_empty() || remote.disks == disks)
+        || !(remote.networks.is_empty() || remote.networks == networks)
+    {
+        let message = "a VM gets the disks and networks of its template; they cannot be set";
+        return Err(Error::invalid(field, message));
+    }
+    Ok(Some(template.clone()))
+}
+
+fn devices(vm: &VmInfo) -> (Vec<Bytes>, Vec<String>) {
+    let networks = vm.nics.iter().map(|nic| nic.network.clone()).collect();
+    (vm.disks.iter().map(|disk| disk.size).collect(), networks)
+}
+
+pub(super) fn copy_devices(source: &VmInfo, spec: &mut VmSpec, remote: &mut RemoteSpec) {
+    spec.firmware = source.firmware;
+    (remote.disks, remote.networks) = devices(source);
+}
+
+/// Applies the defaults and limits for a VM without a template.
+fn fill_devices(hypervisor: &Object<Hypervisor>, remote: &mut RemoteSpec) -> Result<()> {
+    let allowed = &hypervisor.spec.networks;
+    if remote.disks.is_empty() {
+        remote.disks.push(ROOT_DISK);
+    }
+    if remote.networks.is_empty() {
+        remote.networks.extend(allowed.first().cloned());
+    }
+    let sizes = Bytes::mib(1)..=DISK_SIZE_MAX;
+    if remote.disks.len() > DISKS_MAX || !remote.disks.iter().all(|size| sizes.contains(size)) {
+        let message = format!("a VM has at most {DISKS_MAX} disks of 1 MiB to {DISK_SIZE_MAX}");
+        return Err(Error::invalid("spec.remote.disks", message));
+    }
+    for size in &mut remote.disks {
+        *size = size.round_up(Bytes::MIB);
+    }
+    let field = "spec.remote.networks";
+    if remote.networks.len() > NICS_MAX {
+        return Err(Error::invalid(field, format!("a VM has at most {NICS_MAX} NICs")));
+    }
+    let Some(other) = remote.networks.iter().find(|name| !allowed.contains(name)) else {
+        return Ok(());
+    };
+    let (name, other) = (hypervisor.name(), excerpt(other));
+    Err(Error::invalid(field, format!("hypervisor \"{name}\" offers no network \"{other}\""))
+        .hint(format!("an administrator can offer it: `novacron hypervisor set {name} --network`")))
+}

@@ -1,0 +1,242 @@
+//! Decides a gateway's next step for one VM, from the store and the VM's state on the hypervisor.
+//!
+//! `status.remote.vm` is the state that was last recorded. A spec that differs from it is a
+//! request, which is carried out. A hypervisor that differs from it was changed outside NovaCron,
+//! and the spec follows. So a VM is modified only on request, and never to undo an outside change.
+
+use novacron_model::compute::hypervisor::inventory::{PowerState, VmInfo};
+use novacron_model::compute::vm::remote::RemoteStatus;
+use novacron_model::compute::vm::{Run, Runtime, VmState};
+use novacron_model::storage::snapshot::SnapshotState;
+use novacron_model::{Bytes, Code, Error, Object, Result, Seconds, Snapshot, Time, Vm, key};
+use novacron_store::{Snapshot as StateSnapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::admission::ProjectRef;
+use crate::index;
+
+/// What the hypervisor reports about a VM.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Observation {
+    Unreachable,
+    Absent,
+    Present(Box<VmInfo>),
+}
+
+#[derive(Debug)]
+pub enum Step {
+    Idle,
+    /// Decide again at this time, or when the VM changes.
+    WaitUntil(Time),
+    /// Commit, then decide again.
+    Commit(Txn),
+    /// Call the driver, and commit [`ManagedVm::finish`].
+    Run(Operation),
+}
+
+/// A call that modifies the VM. Snapshots are identified by their UID.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Operation {
+    Create,
+    Delete,
+    PowerOn,
+    Shutdown,
+    PowerOff,
+    Pause,
+    /// With the number of the request.
+    Reset(u64),
+    Resize {
+        cpus: u32,
+        memory: Bytes,
+        /// The VM is not stopped, so a refused change stays pending.
+        live: bool,
+    },
+    /// With the ID of the target host.
+    Migrate(String),
+    CreateSnapshot(Uuid),
+    DeleteSnapshot(Uuid),
+    /// With the number of the request.
+    RestoreSnapshot(Uuid, u64),
+}
+
+/// A VM on a remote hypervisor, as one snapshot of the store has it.
+pub struct ManagedVm<'a> {
+    pub vm: Object<Vm>,
+    pub remote: RemoteStatus,
+    pub snapshots: Vec<Object<Snapshot>>,
+    pub(super) runtime: Runtime,
+    pub(super) state: &'a StateSnapshot,
+    pub(super) key: &'a str,
+    pub(super) project: Uuid,
+    pub(super) now: Time,
+}
+
+impl<'a> ManagedVm<'a> {
+    /// Returns `None` unless the VM exists, is on a remote hypervisor and still needs its gateway.
+    pub fn load(state: &'a StateSnapshot, key: &'a str, now: Time) -> Result<Option<Self>> {
+        let Some(vm) = object::by_key::<Vm>(state, key)? else { return Ok(None) };
+        let is_cleaned = state.get(&key::section(key, key::CLEANED)).is_some();
+        let Some(remote) = vm.status.remote.clone().filter(|_| !is_cleaned) else {
+            return Ok(None);
+        };
+        let runtime = vm.status.runtime.clone().unwrap_or_default();
+        let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
+        let project = ProjectRef::of(state, &vm)?.uid;
+        Ok(Some(Self { vm, remote, snapshots, runtime, state, key, project, now }))
+    }
+
+    pub fn next_step(&self, observation: &Observation) -> Result<Step> {
+        let hypervisor = self.hypervisor();
+        let is_same = |info: &VmInfo| {
+            // An inaccessible VM reports no UUID.
+            let is_other = |known: &VmInfo| known.uuid != info.uuid && !info.uuid.is_empty();
+            !self.remote.vm.as_ref().is_some_and(is_other)
+        };
+        let info: &VmInfo = match observation {
+            Observation::Unreachable => {
+                return self.report_unknown(format!("hypervisor \"{hypervisor}\" is unreachable"));
+            }
+            Observation::Present(info) if is_same(info) => info,
+            _ => return self.step_for_absent(),
+        };
+        let Some(run) = run_state(info) else {
+            return self.report_unknown(format!("hypervisor \"{hypervisor}\" reports no state"));
+        };
+        let Some(known) = &self.remote.vm else { return self.report_created(info) };
+        if self.vm.meta.deleting.is_some() {
+            let is_off = run == Run::Stopped;
+            return Ok(Step::Run(if is_off { Operation::Delete } else { Operation::PowerOff }));
+        }
+        if let Some(step) = self.follow_outside_changes(known, info, run)? {
+            return Ok(step);
+        }
+        if let Some(step) = self.step_for_request(info, run)? {
+            return Ok(step);
+        }
+        Ok(match (self.report_settled(info)?, self.snapshot_operation()) {
+            (Step::Idle, Some(operation)) => Step::Run(operation),
+            (step, _) => step,
+        })
+    }
+
+    fn step_for_absent(&self) -> Result<Step> {
+        if self.vm.meta.deleting.is_some() {
+            return self.report_cleaned();
+        }
+        let is_request = self.runtime.observed_generation < self.vm.meta.generation;
+        if self.remote.vm.is_none() && is_request {
+            return Ok(Step::Run(Operation::Create));
+        }
+        let error = if let (None, Some(failure)) = (&self.remote.vm, &self.runtime.failure) {
+            failure.error.clone()
+        } else {
+            let (name, hypervisor) = (self.vm.name(), self.hypervisor());
+            let message = format!("VM \"{name}\" no longer exists on \"{hypervisor}\"");
+            Error::conflict(message).hint("it was removed outside NovaCron; delete it here too")
+        };
+        match self.snapshot_operation() {
+            Some(Operation::DeleteSnapshot(uid)) => self.snapshot_deleted(uid).map(Step::Commit),
+            Some(Operation::CreateSnapshot(uid)) => {
+                self.snapshot_taken(uid, Some(error)).map(Step::Commit)
+            }
+            _ => self.report_missing(error),
+        }
+    }
+
+    fn step_for_request(&self, info: &VmInfo, run: Run) -> Result<Option<Step>> {
+        let (spec, orders, done) = (&self.vm.spec, &self.vm.status.orders, self.runtime.done);
+        if run != Run::Stopped && (spec.run == Run::Stopped || self.must_stop()) {
+            return self.step_to_stop(run).map(Some);
+        }
+        if orders.restore > done.restore {
+            let name = orders.restore_from.as_deref().unwrap_or_default();
+            let Some(snapshot) = self.snapshots.iter().find(|it| it.name() == name) else {
+                return self
+                    .fail(Error::not_found("snapshot", name), false)
+                    .map(Step::Commit)
+                    .map(Some);
+            };
+            let operation = Operation::RestoreSnapshot(snapshot.meta.uid, orders.restore);
+            return Ok(Some(Step::Run(operation)));
+        }
+        if orders.restart > done.restart {
+            return self.report_stopped_for_restart(info).map(Some);
+        }
+        let is_refused = run != Run::Stopped
+            && self.runtime.refused.iter().any(|it| it.generation == self.vm.meta.generation);
+        let relocation = self.vm.status.relocation.as_ref().filter(|it| it.host != info.host);
+        let operation = if (spec.cpus, spec.memory) != (info.cpus, info.memory) && !is_refused {
+            Operation::Resize { cpus: spec.cpus, memory: spec.memory, live: run != Run::Stopped }
+        } else if let Some(relocation) = relocation {
+            Operation::Migrate(relocation.host.clone())
+        } else if spec.run == Run::Paused && run == Run::Running {
+            Operation::Pause
+        } else if spec.run != run {
+            Operation::PowerOn
+        } else if orders.reset > done.reset && run == Run::Running {
+            Operation::Reset(orders.reset)
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(Step::Run(operation)))
+    }
+
+    fn step_to_stop(&self, run: Run) -> Result<Step> {
+        let stop = self.vm.status.orders.stop;
+        let is_stopping = self.runtime.state == VmState::Stopping;
+        let deadline = self.runtime.since.plus(stop.timeout);
+        let is_late = is_stopping && self.now >= deadline;
+        if stop.force && (is_late || stop.timeout == Seconds(0) || run == Run::Paused) {
+            return Ok(Step::Run(Operation::PowerOff));
+        }
+        if is_late {
+            let (name, seconds) = (self.vm.name(), stop.timeout.0);
+            let message = format!("VM \"{name}\" did not shut down within {seconds} s");
+            let error = Error::new(Code::Timeout, message).hint("use --force to cut its power");
+            return self.fail(error, false).map(Step::Commit);
+        }
+        Ok(match run {
+            // Only a running guest can shut down.
+            Run::Paused => Step::Run(Operation::PowerOn),
+            _ if is_stopping => Step::WaitUntil(deadline),
+            _ => Step::Run(Operation::Shutdown),
+        })
+    }
+
+    /// Whether a restart or a restore needs the VM to be stopped.
+    pub(super) fn must_stop(&self) -> bool {
+        let (orders, done) = (&self.vm.status.orders, self.runtime.done);
+        orders.restart > done.restart || orders.restore > done.restore
+    }
+
+    /// Creations come first, because a refused deletion is retried without end.
+    fn snapshot_operation(&self) -> Option<Operation> {
+        let find = |wanted: SnapshotState| {
+            self.snapshots.iter().find_map(|snapshot| {
+                let cleaned = key::section(&self.snapshot_key(snapshot), key::CLEANED);
+                let is_due = snapshot.status.state == wanted && self.state.get(&cleaned).is_none();
+                is_due.then_some(snapshot.meta.uid)
+            })
+        };
+        let deletion = find(SnapshotState::Deleting).map(Operation::DeleteSnapshot);
+        find(SnapshotState::Creating).map(Operation::CreateSnapshot).or(deletion)
+    }
+
+    pub(super) fn snapshot_key(&self, snapshot: &Object<Snapshot>) -> String {
+        key::object::<Snapshot>(Some(self.project), snapshot.name())
+    }
+
+    pub(super) fn hypervisor(&self) -> &str {
+        super::hypervisor_of(&self.vm).map_or("", novacron_model::Name::as_str)
+    }
+}
+
+/// The run state that corresponds to a VM's power state, if that is known.
+pub(super) fn run_state(info: &VmInfo) -> Option<Run> {
+    match info.power {
+        PowerState::Running => Some(Run::Running),
+        PowerState::Paused => Some(Run::Paused),
+        PowerState::Stopped => Some(Run::Stopped),
+        PowerState::Unknown => None,
+    }
+}

@@ -1,0 +1,329 @@
+//! The SOAP client: sessions, faults, property retrieval and tasks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_driver::remote::Endpoint;
+use novacron_model::{Code, Error, Result};
+use reqwest::header::{CONTENT_TYPE, COOKIE, SET_COOKIE};
+use reqwest::{Response, Url, redirect};
+use rustls::ClientConfig;
+use tokio::sync::Mutex;
+
+use crate::xml::{self, Element, reference, tag};
+
+/// The oldest API version that has every property in use: vSphere 6.5.
+const SOAP_ACTION: &str = "urn:vim25/6.5";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest silence within a response. It exceeds the wait of the change feed.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_BYTES_MAX: usize = 128 << 20;
+/// Objects per page of a result.
+pub(crate) const PAGE: usize = 250;
+const PAGES_MAX: usize = 10_000;
+const TASK_POLL_MIN: Duration = Duration::from_millis(20);
+const TASK_POLL_MAX: Duration = Duration::from_secs(2);
+
+/// A login, and the server's well-known objects.
+pub(crate) struct Session {
+    pub cookie: String,
+    pub content: Element,
+}
+
+impl Session {
+    /// The `_this` argument for one of the well-known objects, such as `propertyCollector`.
+    pub fn this(&self, service: &str) -> String {
+        let class = self.content.at(service).map_or("", |object| object.target.as_str());
+        reference("_this", class, self.content.text_at(service))
+    }
+}
+
+/// A managed object with some of its properties.
+#[derive(Debug, Default)]
+pub(crate) struct Properties {
+    pub class: String,
+    pub id: String,
+    pub values: BTreeMap<String, Element>,
+}
+
+impl Properties {
+    pub fn text(&self, name: &str) -> &str {
+        self.values.get(name).map_or("", |value| value.text.as_str())
+    }
+
+    /// The items of an array property.
+    pub fn items(&self, name: &str) -> &[Element] {
+        self.values.get(name).map_or(&[][..], |value| value.children.as_slice())
+    }
+}
+
+pub(crate) struct Client {
+    pub http: reqwest::Client,
+    pub url: Url,
+    endpoint: Endpoint,
+    /// The current session, or the rejection of the credentials.
+    session: Mutex<Option<Result<Arc<Session>>>>,
+}
+
+impl Client {
+    pub fn new(endpoint: Endpoint, tls: ClientConfig) -> Result<Self> {
+        let url = Url::parse(&endpoint.url);
+        let mut url =
+            url.map_err(|error| Error::invalid("spec.url", format!("bad URL: {error}")))?;
+        // People paste the address of the web client.
+        if !url.path().trim_end_matches('/').ends_with("/sdk") {
+            url.set_path("/sdk");
+        }
+        let http = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .read_timeout(READ_TIMEOUT)
+            .user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION")))
+            .build()
+            .map_err(|error| Error::internal(error.to_string()))?;
+        Ok(Self { http, url, endpoint, session: Mutex::default() })
+    }
+
+    /// The current session. Rejected credentials are not tried again until [`Self::allow_login`],
+    /// because a few failures lock the account.
+    pub async fn session(&self) -> Result<Arc<Session>> {
+        let mut current = self.session.lock().await;
+        if let Some(known) = &*current {
+            return known.clone();
+        }
+        let session = self.login().await;
+        if session.as_ref().err().is_none_or(|error| error.code == Code::Unauthenticated) {
+            *current = Some(session.clone());
+        }
+        session
+    }
+
+    pub async fn allow_login(&self) {
+        self.session.lock().await.take_if(|session| session.is_err());
+    }
+
+    async fn login(&self) -> Result<Arc<Session>> {
+        let instance = reference("_this", "ServiceInstance", "ServiceInstance");
+        let (mut response, _) = self.post("", "RetrieveServiceContent", &instance).await?;
+        let content = response.take("returnval").unwrap_or_default();
+        let mut session = Session { cookie: String::new(), content };
+        let arguments = [
+            session.this("sessionManager"),
+            tag("userName", &self.endpoint.user),
+            tag("password", &self.endpoint.password),
+            tag("locale", "en_US"),
+        ];
+        let (_, cookie) = self.post("", "Login", &arguments.concat()).await.map_err(|error| {
+            if error.code != Code::Denied && !error.message.contains("InvalidLogin") {
+                return Error { code: Code::Unavailable, ..error };
+            }
+            let message = format!("the login as \"{}\" failed: {error}", self.endpoint.user);
+            Error::new(Code::Unauthenticated, message)
+                .hint("correct it with `novacron hypervisor set --password-stdin`")
+        })?;
+        session.cookie = cookie.ok_or_else(|| Error::unavailable("the login gave no session"))?;
+        Ok(Arc::new(session))
+    }
+
+    pub async fn logout(&self) {
+        let session = self.session.lock().await.take();
+        if let Some(Ok(session)) = session {
+            // The server expires the session if this fails.
+            let _ = self.post(&session.cookie, "Logout", &session.this("sessionManager")).await;
+        }
+    }
+
+    /// Calls a method and returns its response element. If the session has expired, the call had no
+    /// effect, so it is repeated once in a new session.
+    pub async fn call(&self, method: &str, arguments: &str) -> Result<Element> {
+        let session = self.session().await?;
+        match self.call_in(&session, method, arguments).await {
+            Err(error) if error.code == Code::PreconditionFailed => {
+                let session = self.session().await?;
+                self.call_in(&session, method, arguments).await
+            }
+            result => result,
+        }
+    }
+
+    /// Calls a method on an object that belongs to a session. Fails with `PreconditionFailed` if
+    /// the session has expired.
+    pub async fn call_in(
+        &self,
+        session: &Arc<Session>,
+        method: &str,
+        arguments: &str,
+    ) -> Result<Element> {
+        let result = self.post(&session.cookie, method, arguments).await;
+        if result.as_ref().is_err_and(|error| error.code == Code::PreconditionFailed) {
+            let is_same = |it: &Arc<Session>| Arc::ptr_eq(it, session);
+            self.session.lock().await.take_if(|current| current.as_ref().is_ok_and(is_same));
+        }
+        result.map(|(response, _)| response)
+    }
+
+    /// Returns the response element, and the session cookie if the server has set one.
+    async fn post(
+        &self,
+        cookie: &str,
+        method: &str,
+        arguments: &str,
+    ) -> Result<(Element, Option<String>)> {
+        let body = format!(
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\
+             <soapenv:Envelope xmlns:soapenv=\"http://schemas.xmlsoap.org/soap/envelope/\" \
+             xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\"><soapenv:Body>\
+             <{method} xmlns=\"urn:vim25\">{arguments}</{method}></soapenv:Body></soapenv:Envelope>"
+        );
+        let mut request = self.http.post(self.url.clone()).body(body);
+        request = request.header(CONTENT_TYPE, "text/xml; charset=utf-8");
+        request = request.header("SOAPAction", SOAP_ACTION);
+        if !cookie.is_empty() {
+            request = request.header(COOKIE, cookie);
+        }
+        let response = request.send().await.map_err(transport_error)?;
+        let (status, cookie) = (response.status(), session_cookie(&response));
+        let unexpected = || {
+            Error::unavailable(format!("{} returned {status} without a SOAP response", self.url))
+                .hint("check that the URL is that of a running vCenter server or ESXi host")
+        };
+        // Faults have the status 500.
+        if !matches!(status.as_u16(), 200 | 500) {
+            return Err(unexpected());
+        }
+        let body = xml::parse(&read_body(response).await?)?.take("Body");
+        let element =
+            body.and_then(|body| body.children.into_iter().next()).ok_or_else(unexpected)?;
+        match soap_fault(&element) {
+            Some(error) => Err(error),
+            None => Ok((element, cookie)),
+        }
+    }
+
+    /// Reads properties of objects of one class. Fails with `NotFound` if one does not exist.
+    pub async fn retrieve(
+        &self,
+        class: &str,
+        ids: &[&str],
+        paths: &[&str],
+    ) -> Result<Vec<Properties>> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let object = |id: &&str| format!("<objectSet>{}</objectSet>", reference("obj", class, id));
+        let spec = property_set(class, paths) + &ids.iter().map(object).collect::<String>();
+        let this = self.session().await?.this("propertyCollector");
+        let options = tag("maxObjects", PAGE);
+        let arguments = format!("{this}<specSet>{spec}</specSet><options>{options}</options>");
+        let mut response = self.call("RetrievePropertiesEx", &arguments).await?;
+        let mut found = Vec::new();
+        for _ in 0..PAGES_MAX {
+            let mut page = response.take("returnval").unwrap_or_default();
+            let token = page.take("token").filter(|token| !token.text.is_empty());
+            found.extend(page.children.into_iter().map(properties));
+            let Some(token) = token else { return Ok(found) };
+            let arguments = format!("{this}{}", tag("token", token.text));
+            response = self.call("ContinueRetrievePropertiesEx", &arguments).await?;
+        }
+        Err(Error::unavailable("a result of the hypervisor does not end"))
+    }
+
+    pub async fn get(&self, class: &str, id: &str, paths: &[&str]) -> Result<Properties> {
+        let found = self.retrieve(class, &[id], paths).await?.pop();
+        found.ok_or_else(|| Error::unavailable(format!("the hypervisor did not return {id}")))
+    }
+
+    /// Calls a method that returns a task, waits for the task, and returns its result.
+    pub async fn run_task(&self, method: &str, arguments: &str) -> Result<String> {
+        let response = self.call(method, arguments).await?;
+        let mut delay = TASK_POLL_MIN;
+        loop {
+            let task = self.get("Task", response.text_at("returnval"), &["info"]).await;
+            // Whatever the reason, the outcome of the task is unknown.
+            let mut task = task.map_err(|error| Error { code: Code::Unavailable, ..error })?;
+            let info = task.values.remove("info").unwrap_or_default();
+            match info.text_at("state") {
+                "success" => return Ok(info.text_at("result").to_owned()),
+                "error" => {
+                    let class = info.at("error.fault").map_or("", |fault| fault.class.as_str());
+                    return Err(fault(class, info.text_at("error.localizedMessage")));
+                }
+                "queued" | "running" => tokio::time::sleep(delay).await,
+                _ => return Err(Error::unavailable("the hypervisor reports no state of a task")),
+            }
+            delay = (delay * 2).min(TASK_POLL_MAX);
+        }
+    }
+}
+
+/// The `propSet` element of a filter.
+pub(crate) fn property_set(class: &str, paths: &[&str]) -> String {
+    let paths: String = paths.iter().map(|path| tag("pathSet", path)).collect();
+    format!("<propSet>{}{paths}</propSet>", tag("type", class))
+}
+
+/// Reads an `ObjectContent` or an `ObjectUpdate`. A removed property has an empty value.
+pub(crate) fn properties(mut content: Element) -> Properties {
+    let object = content.take("obj").unwrap_or_default();
+    let is_value = |child: &Element| matches!(child.name.as_str(), "propSet" | "changeSet");
+    let values = content.children.into_iter().filter(is_value).map(|mut property| {
+        (property.text_at("name").to_owned(), property.take("val").unwrap_or_default())
+    });
+    Properties { class: object.target, id: object.text, values: values.collect() }
+}
+
+/// The fault of a response. The property collector reports an expired session per property.
+fn soap_fault(response: &Element) -> Option<Error> {
+    if response.name == "Fault" {
+        let detail = response.at("detail").and_then(|detail| detail.children.first());
+        let class = detail.map_or("", |it| if it.class.is_empty() { &it.name } else { &it.class });
+        return Some(fault(class, response.text_at("faultstring")));
+    }
+    let missing = response.at("returnval.objects.missingSet.fault.fault")?;
+    (missing.class == "NotAuthenticated").then(|| fault(&missing.class, ""))
+}
+
+fn fault(class: &str, message: &str) -> Error {
+    let class = class.strip_suffix("Fault").filter(|rest| !rest.is_empty()).unwrap_or(class);
+    let code = match class {
+        "NotAuthenticated" => Code::PreconditionFailed,
+        "ManagedObjectNotFound" => Code::NotFound,
+        "NoPermission" => Code::Denied,
+        "NotSupported" | "RestrictedVersion" | "MethodNotFound" => Code::Unsupported,
+        // Another task has the VM, such as one that an earlier gateway started.
+        "TaskInProgress" => Code::Unavailable,
+        _ => Code::Conflict,
+    };
+    let message: String = message.chars().filter(|c| !c.is_control()).take(500).collect();
+    let (class, message) = (novacron_model::text::excerpt(class), message.trim_end_matches('.'));
+    let separator = if message.is_empty() { "" } else { ": " };
+    Error::new(code, format!("vSphere reports {class}{separator}{message}"))
+}
+
+fn session_cookie(response: &Response) -> Option<String> {
+    let values = response.headers().get_all(SET_COOKIE).iter();
+    let mut cookies = values.filter_map(|value| value.to_str().ok()?.split(';').next());
+    cookies.find(|cookie| cookie.starts_with("vmware_soap_session=")).map(str::to_owned)
+}
+
+async fn read_body(mut response: Response) -> Result<Vec<u8>> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(transport_error)? {
+        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
+            let limit = RESPONSE_BYTES_MAX >> 20;
+            return Err(Error::unavailable(format!("a response is larger than {limit} MiB")));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
+}
+
+pub(crate) fn transport_error(error: reqwest::Error) -> Error {
+    let error = error.without_url();
+    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
+    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+    Error::unavailable(format!("the connection failed: {cause}"))
+}

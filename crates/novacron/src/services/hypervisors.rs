@@ -1,0 +1,65 @@
+//! Runs the gateway to remote hypervisors on every replica, and lists their drivers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
+use novacron_cluster::service::{NodeService, OnFailure, from_fn};
+use novacron_cluster::{clock, identity};
+use novacron_driver::remote::{Endpoint, RemoteHypervisor};
+use novacron_driver_vsphere::Vsphere;
+use novacron_gateway::{Connector, Gateway, NodeLease, RemoteMetrics};
+use novacron_model::compute::driver::Driver;
+use novacron_model::{Error, Result};
+use rustls::ClientConfig;
+
+use crate::server::{Node, Role};
+
+/// A slower renewal leaves too little of the lease to start an operation in.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+fn connect(
+    kind: Driver,
+    endpoint: Endpoint,
+    tls: ClientConfig,
+) -> Result<Arc<dyn RemoteHypervisor>> {
+    match kind {
+        Driver::Vsphere => Ok(Arc::new(Vsphere::new(endpoint, tls)?)),
+        _ => Err(Error::unsupported(format!("this node has no {kind} driver"))),
+    }
+}
+
+/// `None` on a worker, which cannot decrypt passwords.
+fn connector(role: &Role) -> Option<Connector> {
+    let Role::Replica { member, .. } = role else { return None };
+    Some(Connector { keys: member.keyring(), new_driver: connect })
+}
+
+pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
+    let (connector, deps) = (connector(&node.role)?, node.role.agent_deps());
+    let metrics = Arc::new(RemoteMetrics::default());
+    node.metrics.register(metrics.clone());
+    let gateway = Gateway {
+        node: deps.node,
+        store: node.role.store(),
+        lease: Arc::new(Lease(deps.lessor)),
+        connector,
+        metrics,
+        now: clock::now,
+        fresh_uid: identity::fresh_uid,
+    };
+    Some(from_fn("hypervisors", OnFailure::Restart, gateway, |gateway, stop| async move {
+        gateway.run(stop).await
+    }))
+}
+
+struct Lease(Arc<dyn LeaseClient>);
+
+#[async_trait]
+impl NodeLease for Lease {
+    async fn renew(&self) -> bool {
+        let response = tokio::time::timeout(RENEWAL_TIMEOUT, self.0.renew()).await;
+        response.is_ok_and(|response| response != RenewResponse::Refused)
+    }
+}
