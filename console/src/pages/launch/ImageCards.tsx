@@ -17,7 +17,7 @@ interface Props {
   onEmpty: () => void
 }
 
-const WHAT = { bundle: 'direct boot', disk: 'disk', iso: 'ISO with an empty disk' }
+const WHAT = { bundle: 'direct boot', disk: 'disk', iso: 'ISO with an empty disk', container: 'container' }
 
 export function ImageCards({ images, published, pending, chosen, empty, onChoose, onEmpty }: Props) {
   const isos = images.filter((image) => image.status.content?.kind === 'iso')

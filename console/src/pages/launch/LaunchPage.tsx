@@ -37,7 +37,7 @@ export function LaunchPage() {
     <Page title="Launch a VM">
       <Loaded query={query}>
         {(list) => {
-          const images = list.items.filter((image) => image.status.state === 'ready' || image.status.state === 'importing')
+          const images = list.items.filter(({ status }) => ['ready', 'importing'].includes(status.state) && status.content?.kind !== 'container')
           const imageNames = images.map((image) => image.meta.name)
           const published = catalogue.data?.items.filter((entry) => !imageNames.includes(nameFromEntry(entry.name)))
           // A slow or failed catalogue must not block the existing images.

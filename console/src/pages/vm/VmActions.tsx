@@ -9,18 +9,23 @@ import { runVerb } from '../vms/actions'
 import { ForcePowerDialog, type ForceAction } from '../vms/ForcePowerDialog'
 import { powerItems } from '../vms/powerItems'
 import { VmMenu } from '../vms/VmMenu'
+import { supports } from './driver'
 
 export function VmActions({ vm, onDeleted, onRenamed }: { vm: Vm; onDeleted: () => void; onRenamed: (name: string) => void }) {
   const params = { project: vm.meta.project ?? 'default', name: vm.meta.name }
   return (
     <>
       <PowerButton vm={vm} />
-      <Link to="/p/$project/vms/$name/$tab" params={{ ...params, tab: 'serial' }} className="btn max-sm:hidden">
-        <SquareTerminal size={15} aria-hidden="true" /> Serial
-      </Link>
-      <Link to="/p/$project/vms/$name/$tab" params={{ ...params, tab: 'screen' }} className="btn max-sm:hidden">
-        <Monitor size={15} aria-hidden="true" /> Screen
-      </Link>
+      {supports(vm, 'console') && (
+        <Link to="/p/$project/vms/$name/$tab" params={{ ...params, tab: 'serial' }} className="btn max-sm:hidden">
+          <SquareTerminal size={15} aria-hidden="true" /> Serial
+        </Link>
+      )}
+      {supports(vm, 'screen') && (
+        <Link to="/p/$project/vms/$name/$tab" params={{ ...params, tab: 'screen' }} className="btn max-sm:hidden">
+          <Monitor size={15} aria-hidden="true" /> Screen
+        </Link>
+      )}
       <VmMenu vm={vm} className="btn btn-icon" rest onDeleted={onDeleted} onRenamed={onRenamed} />
     </>
   )

@@ -3,6 +3,7 @@ import { objectPath } from '../../api/kinds'
 import type { Vm } from '../../api/types'
 import { LogView } from '../../components/log/LogView'
 import { useListState } from '../../components/table/listState'
+import { driverOf } from './driver'
 
 const SOURCES = { serial: 'Serial', qemu: 'QEMU', agent: 'Agent' }
 
@@ -14,12 +15,12 @@ export function VmLogs({ vm }: { vm: Vm }) {
   return (
     <LogView object={objectPath('vm', project ?? 'default', name)} name={name} source={source} command={command}>
       <div role="radiogroup" aria-label="Log source" className="flex">
-        {(Object.keys(SOURCES) as (keyof typeof SOURCES)[]).map((item) => (
+        {(Object.keys(SOURCES) as (keyof typeof SOURCES)[]).filter((item) => item !== 'qemu' || driverOf(vm) === 'qemu').map((item) => (
           <button
             key={item} type="button" role="radio" aria-checked={source === item} onClick={() => set({ source: item === 'serial' ? '' : item })}
             className={`btn first:rounded-r-none last:-ml-px last:rounded-l-none ${source === item ? 'bg-accent-soft text-accent' : ''}`}
           >
-            {SOURCES[item]}
+            {item === 'serial' && vm.spec.container ? 'Output' : SOURCES[item]}
           </button>
         ))}
       </div>

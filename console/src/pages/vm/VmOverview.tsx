@@ -11,6 +11,7 @@ import { StateMark } from '../../components/StateMark'
 import { newestFirst } from '../../app/frame/drawerTasks'
 import { taskMark, took } from '../tasks/parts'
 import { addressText, connectLines } from './connect'
+import { driverOf, imageOf } from './driver'
 import { Notes } from './Notes'
 
 export function VmOverview({ vm }: { vm: Vm }) {
@@ -40,7 +41,7 @@ function DetailsPanel({ vm }: { vm: Vm }) {
   const details: [string, React.ReactNode][] = [
     ['CPUs', vm.spec.cpus],
     ['Memory', bytes(vm.spec.memory)],
-    ['Image', vm.spec.image ?? '–'],
+    ['Image', imageOf(vm) ?? '–'],
     ['Guest', agent ? [agent.os, agent.hostname].filter(Boolean).join(', ') || 'agent connected' : 'no guest agent'],
     ['Guest addresses', addressText(vm)],
     ['Uptime', up && runtime.started ? span(now - Date.parse(runtime.started)) : '–'],
@@ -49,6 +50,7 @@ function DetailsPanel({ vm }: { vm: Vm }) {
     ['UID', <CopyText key="uid" text={vm.meta.uid} />],
   ]
   if (runtime?.pid) details.splice(6, 0, ['Process', runtime.pid])
+  if (driverOf(vm) !== 'qemu') details.unshift(['Driver', driverOf(vm)])
   if (runtime?.restarts) details.push(['Restarts', runtime.restarts])
   if (runtime?.exit) details.push(['Last exit', `${dateTime(runtime.exit.time)}, ${CAUSES[runtime.exit.cause]}`])
   if (runtime?.exit?.detail) details.push(['Exit detail', <code key="detail" className="font-mono text-[13px]">{runtime.exit.detail}</code>])

@@ -12,6 +12,7 @@ import { Tabs } from '../../components/Tabs'
 import { useFlash } from '../../components/hooks'
 import { CopyText } from '../../components/Copy'
 import { endpoints } from './connect'
+import { driverOf, supports, type Capability } from './driver'
 import { Pending } from './Pending'
 import { VmActions } from './VmActions'
 import { VmEvents } from './VmEvents'
@@ -30,6 +31,14 @@ const TABS: [string, string][] = [
   ['overview', 'Overview'], ['serial', 'Serial'], ['screen', 'Screen'], ['hardware', 'Hardware'], ['snapshots', 'Snapshots'],
   ['backups', 'Backups'], ['placement', 'Placement'], ['logs', 'Logs'], ['events', 'Events'], ['spec', 'Spec'],
 ]
+/** The capability that a tab needs. */
+const TAB_NEEDS: Record<string, Capability> = { serial: 'console', screen: 'screen', snapshots: 'snapshots', backups: 'backups', logs: 'logs' }
+
+function hasTab(vm: Vm, tab: string): boolean {
+  const needed = TAB_NEEDS[tab]
+  return !needed || supports(vm, needed)
+}
+
 /** Tabs that fill the window's height. */
 const FULL_HEIGHT_TABS = ['serial', 'screen', 'logs', 'spec']
 
@@ -66,7 +75,7 @@ export function VmPage() {
           <>
             <Reason vm={current} />
             <Pending vm={current} />
-            <Tabs label="VM" base={`/p/${project}/vms/${name}`} tabs={TABS} current={tab} />
+            <Tabs label="VM" base={`/p/${project}/vms/${name}`} tabs={TABS.filter(([id]) => hasTab(current, id))} current={tab} />
             <Suspense fallback={<Skeleton />}>
               <Tab tab={tab} vm={current} />
             </Suspense>
@@ -78,7 +87,7 @@ export function VmPage() {
 }
 
 function Tab({ tab, vm }: { tab: string; vm: Vm }) {
-  switch (tab) {
+  switch (hasTab(vm, tab) ? tab : 'overview') {
     case 'serial':
       return <Serial key={vm.meta.uid} vm={vm} />
     case 'screen':
@@ -109,6 +118,7 @@ function Head({ vm }: { vm: Vm }) {
       <span className={`rounded px-1 ${flash}`} aria-live="polite">
         <StateMark state={vm.status.state} />
       </span>
+      {driverOf(vm) !== 'qemu' && <span className="chip">{driverOf(vm)}</span>}
       {vm.status.placement?.node && (
         <span className="text-dim">
           on{' '}

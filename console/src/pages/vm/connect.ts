@@ -1,5 +1,6 @@
 // Commands and addresses for connecting to a VM.
 import type { PortForward, Vm } from '../../api/types'
+import { supports } from './driver'
 
 export interface ConnectLine {
   what: string
@@ -23,7 +24,8 @@ export function connectLines(vm: Vm, here: string): ConnectLine[] {
   for (const address of bridgedAddresses(vm))
     if (outside && !address.startsWith('fe80:')) lines.push({ what: 'Bridged address', text: `ssh ${userOf(vm)}@${address}` })
     else lines.push({ what: 'Guest address', text: address })
-  lines.push({ what: 'Serial console', text: `novacron console ${vm.meta.name}` })
+  if (supports(vm, 'console')) lines.push({ what: 'Serial console', text: `novacron console ${vm.meta.name}` })
+  else if (supports(vm, 'exec')) lines.push({ what: 'Run a command', text: `novacron exec ${vm.meta.name} -- hostname` })
   return lines
 }
 

@@ -5,6 +5,7 @@ import { refOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { DeleteDialog } from '../../components/DeleteDialog'
 import { verbsFor } from '../../components/state'
+import { supports } from '../vm/driver'
 import { TakeSnapshot } from '../vm/snapshots/TakeSnapshot'
 import { runVerb } from './actions'
 import { LabelDialog } from './LabelDialog'
@@ -27,7 +28,7 @@ export function VmBulk({ vms, onDone }: { vms: Vm[]; onDone: () => void }) {
       <button type="button" className="btn" disabled={can('restart').length === 0} onClick={run('restart')}>
         <RotateCcw size={14} aria-hidden="true" /> Restart
       </button>
-      <button type="button" className="btn" onClick={() => setOverlay('snapshot')}>
+      <button type="button" className="btn" disabled={!vms.every((vm) => supports(vm, 'snapshots'))} onClick={() => setOverlay('snapshot')}>
         <Camera size={14} aria-hidden="true" /> Snapshot
       </button>
       <button type="button" className="btn" onClick={() => setOverlay('label')}>

@@ -4,10 +4,11 @@ import { useState } from 'react'
 import { refOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { DeleteDialog } from '../../components/DeleteDialog'
-import { Menu } from '../../components/Menu'
+import { Menu, type MenuItem } from '../../components/Menu'
 import { RenameDialog } from '../../components/RenameDialog'
 import { verbsFor } from '../../components/state'
 import { ExportVm } from '../exports/ExportVm'
+import { supports, type Capability } from '../vm/driver'
 import { TakeSnapshot } from '../vm/snapshots/TakeSnapshot'
 import { protect } from './actions'
 import { CloneVm } from './CloneVm'
@@ -30,19 +31,20 @@ export function VmMenu({ vm, className, rest, onDeleted, onRenamed }: Props) {
   const close = () => setOverlay(undefined)
   const verbs = verbsFor(vm)
   const size = 14
+  const needing = (capability: Capability, item: MenuItem): MenuItem[] => (supports(vm, capability) ? [item] : [])
   return (
     <>
       <Menu
         label={`More for ${vm.meta.name}`} className={className} button={<Ellipsis size={16} aria-hidden="true" />}
         items={[
           ...(rest ? [] : powerItems(vm, setOverlay)),
-          { label: 'Take a snapshot …', icon: <Camera size={size} />, onSelect: () => setOverlay('snapshot') },
-          { label: 'Clone …', icon: <Copy size={size} />, onSelect: () => setOverlay('clone') },
-          { label: 'Migrate …', icon: <MoveRight size={size} />, onSelect: () => setOverlay('migrate') },
+          ...needing('snapshots', { label: 'Take a snapshot …', icon: <Camera size={size} />, onSelect: () => setOverlay('snapshot') }),
+          ...needing('clone', { label: 'Clone …', icon: <Copy size={size} />, onSelect: () => setOverlay('clone') }),
+          ...needing('migration', { label: 'Migrate …', icon: <MoveRight size={size} />, onSelect: () => setOverlay('migrate') }),
           { label: 'Rename …', icon: <TextCursorInput size={size} />, onSelect: () => setOverlay('rename') },
           { label: 'Label …', icon: <Tag size={size} />, onSelect: () => setOverlay('label') },
           { label: vm.spec.protected ? 'Unprotect' : 'Protect', icon: vm.spec.protected ? <ShieldOff size={size} /> : <Shield size={size} />, onSelect: () => void protect(vm, !vm.spec.protected) },
-          { label: 'Export …', icon: <Download size={size} />, onSelect: () => setOverlay('export') },
+          ...needing('export', { label: 'Export …', icon: <Download size={size} />, onSelect: () => setOverlay('export') }),
           { label: 'Delete …', icon: <Trash2 size={size} />, onSelect: () => setOverlay('delete'), danger: true },
         ]}
       />

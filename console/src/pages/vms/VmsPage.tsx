@@ -1,7 +1,7 @@
 // The list of VMs.
 import { Link } from '@tanstack/react-router'
 import { useQueryClient } from '@tanstack/react-query'
-import { FileInput } from 'lucide-react'
+import { Container, FileInput } from 'lucide-react'
 import { lazy, Suspense, useState } from 'react'
 import { keys as cacheKeys } from '../../api/cache'
 import type { Listing } from '../../api/changes'
@@ -17,6 +17,7 @@ import { VM_COLUMNS, vmSignature, vmTexts } from './columns'
 import { VmBulk } from './VmBulk'
 
 const ImportVm = lazy(() => import('./ImportVm').then((module) => ({ default: module.ImportVm })))
+const LaunchContainer = lazy(() => import('./LaunchContainer').then((module) => ({ default: module.LaunchContainer })))
 
 const STATES = ['running', 'stopped', 'paused', 'failed', 'pending']
 
@@ -25,6 +26,7 @@ export function VmsPage() {
   const cache = useQueryClient()
   const query = useList('vm', project)
   const [importing, setImporting] = useState(false)
+  const [launching, setLaunching] = useState(false)
   const launch = (
     <Link to="/p/$project/launch" params={{ project }} className="btn btn-primary">
       Launch the first one
@@ -42,9 +44,14 @@ export function VmsPage() {
         href={(vm) => `/p/${project}/vms/${vm.meta.name}`}
         keys={{ s: start }}
         actions={
-          <button type="button" className="btn" onClick={() => setImporting(true)}>
-            <FileInput size={14} aria-hidden="true" /> Import a VM …
-          </button>
+          <>
+            <button type="button" className="btn" onClick={() => setLaunching(true)}>
+              <Container size={14} aria-hidden="true" /> Run a container …
+            </button>
+            <button type="button" className="btn" onClick={() => setImporting(true)}>
+              <FileInput size={14} aria-hidden="true" /> Import a VM …
+            </button>
+          </>
         }
         where={(vm, state) => !state.state || vm.status.state === state.state}
         toolbar={(state) => (
@@ -58,6 +65,11 @@ export function VmsPage() {
         bulk={(vms, clear) => <VmBulk vms={vms} onDone={clear} />}
         empty={<Empty text="No VMs yet." action={launch} command={<CommandLine text="novacron launch micro hello" />} />}
       />
+      {launching && (
+        <Suspense>
+          <LaunchContainer project={project} onClose={() => setLaunching(false)} />
+        </Suspense>
+      )}
       {importing && (
         <Suspense>
           <ImportVm project={project} onClose={() => setImporting(false)} />

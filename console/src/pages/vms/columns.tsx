@@ -9,6 +9,7 @@ import { StateMark } from '../../components/StateMark'
 import { urgency, verbsFor } from '../../components/state'
 import type { Column } from '../../components/table/columns'
 import { addressUnknown, endpoints, UNKNOWN_ADDRESS } from '../vm/connect'
+import { driverOf, imageOf, supports } from '../vm/driver'
 import { runVerb } from './actions'
 import { VmMenu } from './VmMenu'
 
@@ -27,7 +28,7 @@ function vmAddresses(vm: Vm): string[] {
 
 export function vmTexts(vm: Vm): string[] {
   return [
-    vm.status.state, vm.status.placement?.node ?? '', vm.spec.image ?? '', vm.status.runtime?.agent?.os ?? '',
+    vm.status.state, vm.status.placement?.node ?? '', imageOf(vm) ?? '', driverOf(vm), vm.status.runtime?.agent?.os ?? '',
     ...vmAddresses(vm), ...vmPorts(vm).map(portText), ...endpoints(vm, location.hostname),
   ]
 }
@@ -46,7 +47,7 @@ function NameCell({ vm }: { vm: Vm }) {
       >
         {vm.meta.name}
       </Link>
-      <Labels labels={vm.meta.labels} />
+      <Labels labels={driverOf(vm) === 'qemu' ? vm.meta.labels : { [driverOf(vm)]: '', ...vm.meta.labels }} />
     </>
   )
 }
@@ -86,7 +87,7 @@ function RowActions({ vm }: { vm: Vm }) {
       )}
       <Link
         to="/p/$project/vms/$name/$tab" params={{ project: vm.meta.project ?? 'default', name, tab: 'serial' }}
-        className={`${button} max-md:hidden`} aria-label={`Serial console of ${name}`} title="Serial console"
+        className={`${button} max-md:hidden ${supports(vm, 'console') ? '' : 'invisible'}`} aria-label={`Serial console of ${name}`} title="Serial console"
       >
         <SquareTerminal size={15} aria-hidden="true" />
       </Link>
@@ -113,8 +114,8 @@ export const VM_COLUMNS: Column<Vm>[] = [
   },
   { id: 'reach', title: 'Address', width: '10rem', choice: 'shown', cell: (vm) => <AddressCell vm={vm} /> },
   {
-    id: 'image', title: 'Image', width: '6.5rem', choice: 'shown', sort: (vm) => vm.spec.image ?? '',
-    cell: (vm) => vm.spec.image ?? <Dash />,
+    id: 'image', title: 'Image', width: '6.5rem', choice: 'shown', sort: (vm) => imageOf(vm) ?? '',
+    cell: (vm) => imageOf(vm) ?? <Dash />,
   },
   {
     id: 'owner', title: 'Owner', width: '7rem', choice: 'hidden', sort: (vm) => vm.meta.owner, cell: (vm) => vm.meta.owner,

@@ -3,6 +3,7 @@ import { Pause, Play, Power, RotateCcw, Square, Zap } from 'lucide-react'
 import type { Vm } from '../../api/types'
 import type { MenuItem } from '../../components/Menu'
 import { verbsFor } from '../../components/state'
+import { supports, type Capability } from '../vm/driver'
 import { runVerb } from './actions'
 import type { ForceAction } from './ForcePowerDialog'
 
@@ -12,13 +13,14 @@ const ICON = 14
 export function powerItems(vm: Vm, ask: (verb: ForceAction) => void): MenuItem[] {
   const verbs = verbsFor(vm)
   const run = (verb: Parameters<typeof runVerb>[1]) => () => void runVerb([vm], verb)
+  const needing = (capability: Capability, item: MenuItem): MenuItem[] => (supports(vm, capability) ? [item] : [])
   return [
     { label: 'Start', icon: <Play size={ICON} />, onSelect: run('start'), disabled: !verbs.start },
     { label: 'Stop', icon: <Square size={ICON} />, onSelect: run('stop'), disabled: !verbs.stop },
     { label: 'Restart', icon: <RotateCcw size={ICON} />, onSelect: run('restart'), disabled: !verbs.restart },
-    { label: 'Pause', icon: <Pause size={ICON} />, onSelect: run('pause'), disabled: !verbs.pause },
-    { label: 'Resume', icon: <Play size={ICON} />, onSelect: run('resume'), disabled: !verbs.resume },
-    { label: 'Reset …', icon: <Zap size={ICON} />, onSelect: () => ask('reset'), disabled: !verbs.restart },
+    ...needing('pause', { label: 'Pause', icon: <Pause size={ICON} />, onSelect: run('pause'), disabled: !verbs.pause }),
+    ...needing('pause', { label: 'Resume', icon: <Play size={ICON} />, onSelect: run('resume'), disabled: !verbs.resume }),
+    ...needing('reset', { label: 'Reset …', icon: <Zap size={ICON} />, onSelect: () => ask('reset'), disabled: !verbs.restart }),
     { label: 'Force off …', icon: <Power size={ICON} />, onSelect: () => ask('cut'), disabled: !verbs.stop },
   ]
 }

@@ -13,6 +13,7 @@ import { Panel } from '../../../components/Page'
 import { StateMark } from '../../../components/StateMark'
 import { BusField } from '../../volumes/BusField'
 import { ChangeButton } from '../../volumes/ChangeVolume'
+import { supports } from '../driver'
 
 export function Disks({ vm }: { vm: Vm }) {
   const [attaching, setAttaching] = useState(false)
@@ -22,9 +23,11 @@ export function Disks({ vm }: { vm: Vm }) {
     <Panel
       title="Disks"
       actions={
-        <button type="button" className="btn btn-quiet h-7 px-2" onClick={() => setAttaching(true)}>
-          <Link2 size={14} aria-hidden="true" /> Attach a volume
-        </button>
+        supports(vm, 'attach_volumes') && (
+          <button type="button" className="btn btn-quiet h-7 px-2" onClick={() => setAttaching(true)}>
+            <Link2 size={14} aria-hidden="true" /> Attach a volume
+          </button>
+        )
       }
     >
       <ul className="space-y-1">
@@ -62,7 +65,7 @@ function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][numb
       {volume && volume.status.state !== 'ready' && <StateMark state={volume.status.state} title={volume.status.reason} />}
       {disk.owned && <span className="chip">deleted with the VM</span>}
       <span className="ml-auto">{volume && <ChangeButton volume={volume} />}</span>
-      {name && (
+      {name && supports(vm, 'attach_volumes') && (
         <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Detach ${name}`} title="Detach" onClick={detachDisk}>
           <Unlink size={14} aria-hidden="true" />
         </button>

@@ -4,6 +4,7 @@ import { SelectField, TextField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'
 import { DetailList } from '../../../components/Page'
 import { HA_OPTIONS, HA_PORTS_HINT, RESTART_POLICIES } from '../../launch/AdvancedOptions'
+import { supports } from '../driver'
 import { validationError, Section, type FormProps } from './Section'
 
 interface RestartForm {
@@ -18,11 +19,12 @@ export function Restart({ vm }: { vm: Vm }) {
   const { restart, ha, restart_order: order } = vm.spec
   const details: [string, React.ReactNode][] = [
     ['Restart policy', RESTART_POLICIES.find((item) => item.value === restart)?.label ?? restart],
-    ['High availability', HA_OPTIONS.find((item) => item.value === ha)?.label ?? ha],
   ]
+  const canFailOver = supports(vm, 'failover')
+  if (canFailOver) details.push(['High availability', HA_OPTIONS.find((item) => item.value === ha)?.label ?? ha])
   if (ha === 'restart') details.push(['Restart order', order])
   return (
-    <Section title="Restart" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} />}>
+    <Section title="Restart" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} canFailOver={canFailOver} />}>
       <DetailList details={details} />
     </Section>
   )
@@ -39,18 +41,20 @@ function read({ restart, ha, order }: RestartForm) {
   return { spec: { restart, ha, restart_order: number } }
 }
 
-function Fields({ form, set, problem }: FormProps<RestartForm>) {
+function Fields({ form, set, problem, canFailOver }: FormProps<RestartForm> & { canFailOver: boolean }) {
   return (
     <div className="grid gap-3 sm:grid-cols-2">
       <SelectField
         label="Restart policy" value={form.restart} options={RESTART_POLICIES} error={errorAt(problem, 'spec.restart')}
         onChange={(event) => set({ restart: event.target.value as RestartPolicy })}
       />
-      <SelectField
-        label="High availability" value={form.ha} options={HA_OPTIONS} error={errorAt(problem, 'spec.ha')}
-        hint={form.ha === 'restart' && form.ports ? HA_PORTS_HINT : undefined}
-        onChange={(event) => set({ ha: event.target.value as Ha })}
-      />
+      {canFailOver && (
+        <SelectField
+          label="High availability" value={form.ha} options={HA_OPTIONS} error={errorAt(problem, 'spec.ha')}
+          hint={form.ha === 'restart' && form.ports ? HA_PORTS_HINT : undefined}
+          onChange={(event) => set({ ha: event.target.value as Ha })}
+        />
+      )}
       {form.ha === 'restart' && (
         <TextField
           label="Restart order" inputMode="numeric" value={form.order} error={errorAt(problem, 'spec.restart_order')}

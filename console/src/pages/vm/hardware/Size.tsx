@@ -5,6 +5,7 @@ import { errorAt } from '../../../components/FormDialog'
 import { bytes, bytesFlag } from '../../../components/format'
 import { DetailList } from '../../../components/Page'
 import { readQuantity } from '../../../components/quantity'
+import { supports } from '../driver'
 import { validationError, Section, type FormProps } from './Section'
 
 interface SizeForm {
@@ -19,8 +20,8 @@ export function Size({ vm }: { vm: Vm }) {
   const { max_cpus, max_memory } = vm.spec
   const hotplug = max_cpus && max_memory ? `up to ${max_cpus} CPUs and ${bytes(max_memory)}` : 'off: changes need a restart'
   return (
-    <Section title="CPU and memory" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} />}>
-      <DetailList details={[['CPUs', vm.spec.cpus], ['Memory', bytes(vm.spec.memory)], ['Hot-plug', hotplug]]} />
+    <Section title="CPU and memory" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} hasSlots={supports(vm, 'hotplug')} />}>
+      <DetailList details={[['CPUs', vm.spec.cpus], ['Memory', bytes(vm.spec.memory)], supports(vm, 'hotplug') ? ['Hot-plug', hotplug] : ['Changes', supports(vm, 'live_resize') ? 'apply while it runs' : 'need a restart']]} />
     </Section>
   )
 }
@@ -50,19 +51,23 @@ function read(form: SizeForm) {
   return { spec }
 }
 
-function Fields({ form, set, problem }: FormProps<SizeForm>) {
+function Fields({ form, set, problem, hasSlots }: FormProps<SizeForm> & { hasSlots: boolean }) {
   return (
     <div className="grid gap-3 sm:grid-cols-2">
       <TextField label="CPUs" inputMode="numeric" value={form.cpus} error={errorAt(problem, 'spec.cpus')} onChange={(event) => set({ cpus: event.target.value })} />
       <TextField label="Memory" value={form.memory} error={errorAt(problem, 'spec.memory')} hint="Such as 512MiB or 4GiB" onChange={(event) => set({ memory: event.target.value })} />
-      <TextField
-        label="Hot-plug core limit" inputMode="numeric" value={form.maxCpus} error={errorAt(problem, 'spec.max_cpus')}
-        hint="A new limit applies after a restart" onChange={(event) => set({ maxCpus: event.target.value })}
-      />
-      <TextField
-        label="Hot-plug RAM limit" value={form.maxMemory} error={errorAt(problem, 'spec.max_memory')}
-        hint="A running guest changes in steps of 128 MiB" onChange={(event) => set({ maxMemory: event.target.value })}
-      />
+      {hasSlots && (
+        <>
+          <TextField
+            label="Hot-plug core limit" inputMode="numeric" value={form.maxCpus} error={errorAt(problem, 'spec.max_cpus')}
+            hint="A new limit applies after a restart" onChange={(event) => set({ maxCpus: event.target.value })}
+          />
+          <TextField
+            label="Hot-plug RAM limit" value={form.maxMemory} error={errorAt(problem, 'spec.max_memory')}
+            hint="A running guest changes in steps of 128 MiB" onChange={(event) => set({ maxMemory: event.target.value })}
+          />
+        </>
+      )}
     </div>
   )
 }

@@ -1,7 +1,9 @@
 // The VM's hardware tab.
 import type { Vm } from '../../../api/types'
+import { supports } from '../driver'
 import { Boot } from './Boot'
 import { Cdroms } from './Cdroms'
+import { Container } from './Container'
 import { Numa } from './Numa'
 import { Disks } from './Disks'
 import { HostDevices } from './HostDevices'
@@ -15,14 +17,15 @@ export function VmHardware({ vm }: { vm: Vm }) {
   return (
     <div className="grid items-start gap-4 lg:grid-cols-2">
       <Size vm={vm} />
-      <Machine vm={vm} />
-      <Numa vm={vm} />
-      <Performance vm={vm} />
-      <Disks vm={vm} />
-      <Nics vm={vm} />
-      <Cdroms vm={vm} />
-      <HostDevices vm={vm} />
-      <Boot vm={vm} />
+      {vm.spec.container && <Container vm={vm} />}
+      {supports(vm, 'uefi') && <Machine vm={vm} />}
+      {supports(vm, 'tuning') && <Numa vm={vm} />}
+      {supports(vm, 'tuning') && <Performance vm={vm} />}
+      {supports(vm, 'volumes') && <Disks vm={vm} />}
+      {(supports(vm, 'user_networks') || supports(vm, 'bridge_networks')) && <Nics vm={vm} />}
+      {supports(vm, 'cdroms') && <Cdroms vm={vm} />}
+      {supports(vm, 'host_devices') && <HostDevices vm={vm} />}
+      {supports(vm, 'cdroms') && <Boot vm={vm} />}
       <Restart vm={vm} />
     </div>
   )

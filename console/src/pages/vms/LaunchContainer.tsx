@@ -1,0 +1,66 @@
+// Launches a container from a registry or from an imported image.
+import { useNavigate } from '@tanstack/react-router'
+import { useRef, useState } from 'react'
+import { createVm } from '../../api/actions'
+import { useList } from '../../api/queries'
+import { CommandLine } from '../../components/Copy'
+import { SelectField, TextArea, TextField } from '../../components/Field'
+import { errorAt, FormDialog } from '../../components/FormDialog'
+import { validationError } from '../vm/hardware/Section'
+import { containerLine, EMPTY_CONTAINER, readContainer, type ContainerForm } from './containerDraft'
+
+const DRIVERS = [{ value: 'containerd', label: 'containerd' }, { value: 'docker', label: 'Docker' }]
+
+export function LaunchContainer({ project, onClose }: { project: string; onClose: () => void }) {
+  const navigate = useNavigate()
+  const images = (useList('image', project).data?.items ?? []).filter((image) => image.status.content?.kind === 'container').map((image) => image.meta.name)
+  const networks = (useList('network', project).data?.items ?? []).filter((network) => network.spec.kind !== 'bridge').map((network) => network.meta.name)
+  const [form, setForm] = useState(EMPTY_CONTAINER)
+  const key = useRef('')
+  const imported = images.includes(form.image.trim())
+  const bind = (field: keyof ContainerForm) => ({
+    value: form[field],
+    onChange: (event: { target: { value: string } }) => {
+      key.current = ''
+      setForm({ ...form, [field]: event.target.value })
+    },
+  })
+  const submit = async () => {
+    const { draft, errors } = readContainer(form, imported)
+    const [error] = Object.entries(errors)
+    if (error) throw validationError(error[0], error[1] ?? '')
+    // Reuse the idempotency key until the form changes, so that a retry cannot launch twice.
+    key.current ||= crypto.randomUUID()
+    await createVm(project, draft, key.current)
+    await navigate({ to: '/p/$project/vms/$name', params: { project, name: form.name } })
+  }
+  return (
+    <FormDialog title="Run a container" submit="Run" disabled={!form.image || !form.name} onSubmit={submit} onClose={onClose}>
+      {(problem) => (
+        <>
+          <TextField
+            label="Image" data-autofocus="" list="container-images" placeholder="docker.io/library/nginx" {...bind('image')}
+            hint="A reference in a registry, or the name of an imported image" error={errorAt(problem, 'spec.container.image', 'spec.image')}
+          />
+          <datalist id="container-images">
+            {images.map((name) => <option key={name} value={name} />)}
+          </datalist>
+          <div className="grid gap-3 sm:grid-cols-2">
+            <TextField label="Name" {...bind('name')} error={errorAt(problem, 'meta.name')} />
+            <SelectField label="Driver" options={DRIVERS} {...bind('driver')} error={errorAt(problem, 'spec.driver')} />
+            <TextField label="CPUs" inputMode="numeric" {...bind('cpus')} error={errorAt(problem, 'spec.cpus')} />
+            <TextField label="Memory" {...bind('memory')} error={errorAt(problem, 'spec.memory')} />
+            <SelectField label="Network" options={[{ value: '', label: 'Default' }, ...networks.map((name) => ({ value: name, label: name }))]} {...bind('network')} />
+            <TextField label="Ports" placeholder="8080:80" {...bind('ports')} error={errorAt(problem, 'spec.nics')} />
+            <TextArea label="Environment" rows={2} hint="One NAME=value per line" {...bind('env')} />
+            <TextArea label="Volumes" rows={2} hint="One NAME:PATH:SIZE per line" {...bind('volumes')} error={errorAt(problem, 'spec.disks')} />
+            {!imported && <TextField label="Registry user" {...bind('username')} error={errorAt(problem, 'spec.container.username')} />}
+            {!imported && <TextField label="Registry password" type="password" {...bind('password')} error={errorAt(problem, 'spec.container.password')} />}
+          </div>
+          <TextArea label="Command" rows={2} hint="One argument per line; empty for the image’s own" {...bind('command')} />
+          <CommandLine text={containerLine(form)} stacked />
+        </>
+      )}
+    </FormDialog>
+  )
+}
