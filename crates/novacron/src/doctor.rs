@@ -31,7 +31,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     let data_dir = config.data_dir(globals);
     let running = data_dir::in_use(&data_dir);
     let mut findings = doctor::examine(&doctor::Config {
-        qemu: config.qemu.binary,
+        qemu: config.qemu.binary.clone(),
         own_users: config.qemu.own_users,
         qemu_img: "qemu-img".into(),
         listen: if running { Vec::new() } else { vec![config.api.listen] },
@@ -40,6 +40,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     .await;
     findings.extend(crate::network::findings());
     crate::xen::update_findings(&config.xen, &mut findings).await;
+    crate::drivers::update_findings(&config, &mut findings).await;
     if let Err(error) = print_findings(globals.output, &findings) {
         eprintln!("novacron: {error}");
         return ExitCode::FAILURE;

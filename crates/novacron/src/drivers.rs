@@ -9,13 +9,19 @@ use novacron_driver_container::ContainerDriver;
 use novacron_driver_container::engine::Engine;
 use novacron_driver_containerd::Containerd;
 use novacron_driver_docker::Docker;
+use novacron_driver_qemu::doctor::{Finding, Verdict};
 use novacron_driver_qemu::{QemuConfig, QemuHypervisor};
 use novacron_model::compute::driver::Driver;
 use novacron_network::linux::GuestUser;
+use novacron_network::namespace::find_program;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
 use crate::data_dir::DataDir;
+
+/// The findings of `doctor` that concern only QEMU.
+pub const QEMU_CHECKS: [&str; 8] =
+    ["QEMU", "TPM", "acceleration", "cgroups", "firmware", "memory", "sandbox", "test VM"];
 
 /// The `[containers]` settings.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
@@ -70,14 +76,7 @@ async fn open_containers(
     settings: &ContainerSettings,
     data: &DataDir,
 ) -> Result<Vec<Arc<dyn Hypervisor>>> {
-    let mut engines: Vec<Arc<dyn Engine>> = Vec::new();
-    if let Some(socket) = &settings.containerd {
-        let ctr = settings.ctr.clone().unwrap_or_else(|| "ctr".into());
-        engines.push(Arc::new(Containerd::new(socket.clone(), ctr)));
-    }
-    if let Some(socket) = &settings.docker {
-        engines.push(Arc::new(Docker::new(socket.clone())));
-    }
+    let engines = engines(settings);
     let is_root = rustix::process::geteuid().is_root();
     ensure!(is_root || engines.is_empty(), "[containers] needs a daemon that runs as root");
     let mut drivers: Vec<Arc<dyn Hypervisor>> = Vec::new();
@@ -86,4 +85,40 @@ async fn open_containers(
         drivers.push(Arc::new(ContainerDriver::new(engine, data.path(), insecure).await));
     }
     Ok(drivers)
+}
+
+fn engines(settings: &ContainerSettings) -> Vec<Arc<dyn Engine>> {
+    let mut engines: Vec<Arc<dyn Engine>> = Vec::new();
+    if let Some(socket) = &settings.containerd {
+        let ctr = settings.ctr.clone().unwrap_or_else(|| "ctr".into());
+        engines.push(Arc::new(Containerd::new(socket.clone(), ctr)));
+    }
+    if let Some(socket) = &settings.docker {
+        engines.push(Arc::new(Docker::new(socket.clone())));
+    }
+    engines
+}
+
+/// Adds the container engines to the findings of `doctor`, and drops those of a disabled QEMU.
+pub async fn update_findings(config: &Config, findings: &mut Vec<Finding>) {
+    if !config.qemu.enabled {
+        findings.retain(|finding| !QEMU_CHECKS.contains(&finding.what));
+    }
+    let engines = engines(&config.containers);
+    for engine in &engines {
+        let (verdict, sentence, todo) = match engine.version().await {
+            Ok(version) => (Verdict::Ok, format!("version {version}"), None),
+            Err(error) => (Verdict::Fail, error.message, error.hint),
+        };
+        findings.push(Finding { what: engine.driver().as_str(), verdict, sentence, todo });
+    }
+    let programs =
+        [("slirp4netns", "slirp4netns", "user networks"), ("mke2fs", "e2fsprogs", "volumes")];
+    for (program, package, feature) in programs {
+        if !engines.is_empty() && find_program(program).is_none() {
+            let sentence = format!("{program} is not installed: containers cannot use {feature}");
+            let todo = Some(format!("apt install {package}"));
+            findings.push(Finding { what: "containers", verdict: Verdict::Warn, sentence, todo });
+        }
+    }
 }

@@ -10,6 +10,7 @@
 //! projects are not moved, nor are VMs that would lose a preferred placement.
 
 use novacron_model::compute::balance::{Balance, BalanceLoad, Move, VmUsage};
+use novacron_model::compute::driver::Capability;
 use novacron_model::request::BalanceRequest;
 use novacron_model::tenancy::project::PlacementPolicy;
 use novacron_model::{Bytes, Error, MilliCpu, Name, Node, Object, Project, Result, Time, Vm};
@@ -252,7 +253,8 @@ fn may_move(state: &Snapshot, vm: &Object<Vm>) -> bool {
     let project = ProjectRef::of(state, vm)
         .and_then(|project_ref| object::expect::<Project>(state, None, project_ref.name.as_str()));
     let spreads = project.is_ok_and(|it| it.spec.placement == PlacementPolicy::Spread);
-    spreads && !is_excluded && vm.status.migration.is_none()
+    let can_migrate = vm.spec.driver.supports(Capability::Migration);
+    can_migrate && spreads && !is_excluded && vm.status.migration.is_none()
 }
 
 /// Whether the target node satisfies the VM's preferences at least as well as its current node.

@@ -15,6 +15,7 @@ mod catalogue;
 mod clones;
 mod deletion;
 mod dr_plans;
+mod drivers;
 mod explain;
 mod failover;
 mod fixture;

@@ -2,6 +2,7 @@
 
 use novacron_model::autoscaling::group::LABEL;
 use novacron_model::autoscaling::template::TemplateSpec;
+use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::VmSpec;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::catalogue::ImageName;
@@ -40,6 +41,10 @@ pub(super) fn copy_vm(
     vm::check_not_deleting_or_migrating(&source)?;
     from.copied = Some(request.now);
     let copies_disks = !from.no_disks && !source.spec.disks.is_empty();
+    if copies_disks {
+        let hint = "use --no-disks to give each member empty volumes";
+        source.spec.driver.require(Capability::Export).map_err(|error| error.hint(hint))?;
+    }
     spec.labels = source.meta.labels.clone();
     spec.labels.remove(LABEL);
     spec.vm = source.spec.clone();

@@ -61,15 +61,6 @@ pub(super) fn check_image(driver: Driver, image: &Object<Image>) -> Result<()> {
     Err(Error::invalid("spec.image", message).hint(hint))
 }
 
-/// The password that an update may keep: it is never sent to another registry.
-pub(super) fn reusable_password<'a>(old: &'a VmSpec, new: &VmSpec) -> Option<&'a Secret> {
-    let registry = |spec: &VmSpec| {
-        let image = spec.container.as_ref()?.image.as_ref()?;
-        Some(image.parse::<ImageReference>().ok()?.registry)
-    };
-    old.password().filter(|_| registry(old) == registry(new))
-}
-
 fn check_credentials(container: &ContainerSpec) -> Result<()> {
     let is_valid = |name: &String| {
         (1..=256).contains(&name.len()) && !name.contains(|c: char| c == ':' || c.is_control())

@@ -40,7 +40,7 @@ fn update_spec(
     check_not_deleting_or_migrating(old)?;
     check_immutable(old, &new)?;
     super::driver::check_spec(&new.spec)?;
-    let stored_password = super::container::reusable_password(&old.spec, &new.spec);
+    let stored_password = old.spec.password_kept_by(&new.spec);
     super::container::check(request, &mut new.spec, stored_password)?;
     check::round_memory(&mut new.spec);
     hardware::check(&new.spec)?;

@@ -68,6 +68,15 @@ impl VmSpec {
         }
     }
 
+    /// The password that an update to `new` may keep: it is never sent to another registry.
+    pub fn password_kept_by(&self, new: &Self) -> Option<&Secret> {
+        let registry = |spec: &Self| {
+            let image = spec.container.as_ref()?.image.as_ref()?;
+            Some(image.parse::<ImageReference>().ok()?.registry)
+        };
+        self.password().filter(|_| registry(self) == registry(new))
+    }
+
     /// The field that holds [`Self::password`], if the VM has either kind of settings.
     pub fn password_mut(&mut self) -> Option<&mut Option<Secret>> {
         match &mut self.container {
