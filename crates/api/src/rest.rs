@@ -2,6 +2,7 @@
 
 pub mod consoles;
 pub mod context;
+pub mod discovered;
 pub mod events;
 mod exec_stream;
 pub mod exports;
@@ -162,6 +163,7 @@ fn guests() -> Router<Arc<Api>> {
         .route("/v1/projects/{project}/network-check", get(network_check::get))
         .route(&format!("{vm}/explain"), get(placement::explain))
         .route(&format!("{vm}/export"), get(exports::of_vm))
+        .route("/v1/discovered-vms/{name}/export", get(discovered::export))
         .route(&format!("{vm}/logs"), get(logs::of_vm))
         .route(&format!("{vm}/tickets"), post(consoles::ticket))
         .route(&format!("{vm}/serial"), get(consoles::serial))

@@ -107,6 +107,7 @@ fn apply(inventory: &mut Inventory, mut changes: Changes, stale: &mut BTreeSet<S
 pub(crate) fn cleaned(mut vm: VmInfo) -> VmInfo {
     vm.disks.truncate(DEVICES_MAX);
     vm.nics.truncate(DEVICES_MAX);
+    vm.other_devices.truncate(DEVICES_MAX);
     vm.addresses.retain(|address| address.parse::<std::net::IpAddr>().is_ok());
     vm.addresses.truncate(DEVICES_MAX);
     let disks = vm.disks.iter_mut().flat_map(|disk| [&mut disk.path, &mut disk.controller]);

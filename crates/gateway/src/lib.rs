@@ -10,6 +10,7 @@
 //! All decisions are pure functions in `control`. A session writes only while it is the
 //! hypervisor's gateway, and calls an operation only while its node also holds a lease.
 
+mod export;
 mod feed;
 mod metrics;
 mod operation;

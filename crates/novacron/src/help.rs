@@ -75,7 +75,15 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("cluster rebalancer", &["--moves 4 --period 1h --load forecast"]),
     ("snapshot create", &["web before-upgrade"]),
     ("template create", &["web-v1 --from web"]),
-    ("import", &["appliance.ova app", "web.vmx --dry-run", "100.conf db --network vmbr0=lan"]),
+    (
+        "import",
+        &[
+            "appliance.ova app",
+            "web.vmx --dry-run",
+            "100.conf db --network vmbr0=lan",
+            "--from vc1 old-vm",
+        ],
+    ),
     (
         "scaling-group create",
         &["web --template web-v1 --min 2 --max 20 --target cpu=60% --predictive --lb shop"],

@@ -5,7 +5,7 @@ mod autoscaler;
 mod backup_metrics;
 mod check_in;
 mod history;
-mod hypervisors;
+pub mod hypervisors;
 mod leader;
 mod load_balancers;
 mod models;

@@ -23,6 +23,7 @@ pub fn action_of(method: &Method, route: &str) -> Option<&'static str> {
         ("GET", "vms/{name}/export") => "vm.export",
         ("GET", "volumes/{name}/export") => "volume.export",
         ("PUT", "images/{name}/content") => "image.upload",
+        ("GET", "/v1/discovered-vms/{name}/export") => "discovered-vm.export",
         ("GET", "/v1/system/backup") => "system.backup",
         _ => return None,
     })
@@ -34,7 +35,8 @@ pub fn record_access(caller: &Caller, action: &str, target: Target<'_>) {
     let Some(api) = trace::api().filter(|api| api.config.upstream.is_none()) else { return };
     let (state, kind) = (api.store.snapshot(), action.split('.').next().unwrap_or_default());
     let Ok(project) = resource::scope_uid(&state, target.project) else { return };
-    let record = state.get(&(key::prefix_of(kind, Scope::Project, project) + target.name));
+    let scope = if project.is_some() { Scope::Project } else { Scope::Cluster };
+    let record = state.get(&(key::prefix_of(kind, scope, project) + target.name));
     let object = record.and_then(|record| Stored::read(record.value.get())?.reference(kind));
     if project.is_some() && object.is_none() {
         return;

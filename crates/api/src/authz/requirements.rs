@@ -80,6 +80,7 @@ const EXTRA_CHECKS: &[ExtraCheck] = &[
     ("GET /v1/nodes/{name}/logs", "-", System, "node:read"),
     ("GET /v1/nodes/{name}/what-if-down", "whatIfNodeDown", System, "node:read"),
     ("GET /v1/nodes/{name}/what-if-drained", "whatIfNodeDrained", System, "node:read"),
+    ("GET /v1/discovered-vms/{name}/export", "-", System, "discovered-vm:export"),
     ("GET /v1/cluster", "cluster", System, "cluster:read"),
     ("POST /v1/cluster/activate", "activateCluster", System, "cluster:activate"),
     ("GET /v1/cluster/balance", "balance", System, "cluster:read"),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_graphql::dynamic::{Field, FieldFuture, FieldValue, Object, ResolverContext, TypeRef};
-use novacron_model::{BackupKey, Image, Kind, Node, Vm, Volume};
+use novacron_model::{BackupKey, DiscoveredVm, Image, Kind, Node, Vm, Volume};
 use serde_json::Value;
 
 use super::inputs::{
@@ -221,6 +221,8 @@ pub(super) fn stream_urls(name: &str, object: Object) -> Object {
         (Volume::PLURAL, &["export"])
     } else if name == object_name(BackupKey::KIND) {
         (BackupKey::PLURAL, &["export"])
+    } else if name == object_name(DiscoveredVm::KIND) {
+        (DiscoveredVm::PLURAL, &["export"])
     } else {
         return object;
     };

@@ -170,7 +170,7 @@ pub(super) fn holder_pattern() -> String {
 fn path_params(path: &str) -> Value {
     let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let items = names.map(|name| {
-        let snapshot = path.contains("/snapshots/") && name == "name";
+        let is_owned = path.contains("/snapshots/") || path.contains("/discovered-vms/");
         let label = LABEL;
         let project = format!("^({label}:)?{label}$");
         let schema = match name {
@@ -187,7 +187,7 @@ fn path_params(path: &str) -> Value {
             "name" if path.contains("/quotas/") => {
                 json!({ "type": "string", "pattern": holder_pattern() })
             }
-            "name" if snapshot => {
+            "name" if is_owned => {
                 json!({ "type": "string", "pattern": format!("^{label}\\.{label}$") })
             }
             _ => json!({ "type": "string", "pattern": format!("^{label}$") }),

@@ -29,7 +29,7 @@ pub async fn of_vm(call: RequestContext) -> ApiResult<Response> {
     Ok(file(&call, content, &named(&call.name, snapshot, "tar")))
 }
 
-fn find<K: novacron_control::Resource>(call: &RequestContext) -> ApiResult<Object<K>> {
+pub(super) fn find<K: novacron_control::Resource>(call: &RequestContext) -> ApiResult<Object<K>> {
     Typed::<K>::OPERATIONS.check_name(&call.name)?;
     let state = call.api.store.snapshot();
     let scope = scope_uid(&state, call.project())?;
@@ -53,7 +53,7 @@ fn named(name: &str, snapshot: Option<&str>, end: &str) -> String {
     }
 }
 
-fn file(call: &RequestContext, content: Content, name: &str) -> Response {
+pub(super) fn file(call: &RequestContext, content: Content, name: &str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_LENGTH, content.size.to_string()),

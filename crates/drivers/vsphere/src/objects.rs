@@ -55,7 +55,10 @@ impl VmRecord {
                 "config.bootOptions.efiSecureBootEnabled" => self.secure_boot = text == "true",
                 "config.hardware.numCPU" => info.cpus = text.parse().unwrap_or(0),
                 "config.hardware.memoryMB" => info.memory = mebibytes(text),
-                DEVICES => (info.disks, info.nics) = devices(&value.children),
+                DEVICES => {
+                    (info.disks, info.nics) = devices(&value.children);
+                    info.other_devices = value.children.iter().filter_map(other_device).collect();
+                }
                 "runtime.powerState" => info.power = power_state(text),
                 "runtime.connectionState" => self.is_connected = text == "connected",
                 "runtime.host" => text.clone_into(&mut info.host),
@@ -162,6 +165,22 @@ fn devices(all: &[Element]) -> (Vec<DiskInfo>, Vec<NicInfo>) {
     };
     let nics = all.iter().filter(|device| device.at("macAddress").is_some());
     (disks(all).into_iter().map(disk).collect(), nics.map(nic).collect())
+}
+
+fn other_device(device: &Element) -> Option<String> {
+    let kind = match device.class.as_str() {
+        "VirtualCdrom" => "cdrom",
+        "VirtualTPM" => "vtpm",
+        "VirtualFloppy" => "floppy",
+        "VirtualSerialPort" => "serial",
+        "VirtualParallelPort" => "parallel",
+        "VirtualUSB" | "VirtualUSBController" | "VirtualUSBXHCIController" => "usb",
+        "VirtualHdAudioCard" | "VirtualEnsoniq1371" | "VirtualSoundBlaster16" => "sound",
+        "VirtualPCIPassthrough" | "VirtualSCSIPassthrough" => "pcipassthru",
+        "VirtualNVDIMM" => "nvdimm",
+        _ => return None,
+    };
+    Some(kind.to_owned())
 }
 
 fn controller_model(class: &str) -> &'static str {

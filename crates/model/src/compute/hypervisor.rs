@@ -3,6 +3,7 @@
 
 pub mod discovered;
 pub mod inventory;
+pub mod vmx;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

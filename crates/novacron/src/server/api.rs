@@ -45,6 +45,7 @@ fn role_config(node: &Node) -> ApiConfig {
                 }),
                 backup: Arc::new(move || source.stream()),
                 cluster: Arc::new(ReplicaClusterApi { member: member.clone() }),
+                remote_disks: crate::services::hypervisors::remote_disks(&node.role),
                 history: Some(history::for_api(node.history.clone(), store)),
                 ..base_config(node, Some(member.clone()))
             }

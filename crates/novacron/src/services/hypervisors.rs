@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::FutureExt;
 use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
+use novacron_api::config::RemoteDisks;
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
 use novacron_cluster::{clock, identity};
 use novacron_driver::remote::{Endpoint, RemoteHypervisor};
@@ -34,6 +36,14 @@ fn connect(
 fn connector(role: &Role) -> Option<Connector> {
     let Role::Replica { member, .. } = role else { return None };
     Some(Connector { keys: member.keyring(), new_driver: connect })
+}
+
+/// Lets the API read the disks of discovered VMs.
+pub fn remote_disks(role: &Role) -> Option<RemoteDisks> {
+    let connector = connector(role)?;
+    Some(Arc::new(move |hypervisor, vm, position| {
+        connector.clone().read_disk(hypervisor, vm, position).boxed()
+    }))
 }
 
 pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {

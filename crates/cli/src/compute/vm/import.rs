@@ -5,15 +5,17 @@
 //! every file has been found.
 
 mod files;
+mod remote;
 mod report;
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use novacron_model::compute::import::ImportPlan;
+use novacron_model::compute::import::{ImportDisk, ImportPlan};
 use serde_json::{Value, json};
 
 use self::files::Definition;
+use self::remote::RemoteVm;
 use super::NOUN;
 use crate::args::{LabelArgs, WaitArgs, draft, put};
 use crate::client::{ApiRequest, ApiResponse, segment};
@@ -26,12 +28,15 @@ use crate::{output, task};
 #[derive(Debug, Clone, Args)]
 pub struct ImportArgs {
     /// OVA, OVF, .vmx, libvirt XML, Proxmox .conf or a file written by `export`; an OVA or an
-    /// export may also be - for stdin or an http(s) URL
+    /// export may also be - for stdin or an http(s) URL; with --from, the name or ID of a VM
     #[arg(value_name = "PATH|URL")]
     source: String,
     /// Name of the VM [default: the name stored in the file]
     #[arg(value_name = "VM")]
     name: Option<String>,
+    /// Copy a powered-off VM from this vSphere hypervisor, where it stays unchanged
+    #[arg(long, value_name = "HYPERVISOR", conflicts_with_all = ["disks", "disk_dir"])]
+    from: Option<String>,
     /// Show the VM and every setting that is changed or dropped; needs no disks
     #[arg(long)]
     dry_run: bool,
@@ -82,7 +87,12 @@ struct MappingArgs {
 }
 
 pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
-    let Some(definition) = files::read_definition(Path::new(&args.source))? else {
+    let (definition, remote) = if let Some(hypervisor) = &args.from {
+        let remote = RemoteVm::find(session, hypervisor, &args.source).await?;
+        (remote.definition(session).await?, Some(remote))
+    } else if let Some(definition) = files::read_definition(Path::new(&args.source))? {
+        (definition, None)
+    } else {
         return import_bundle(session, args).await;
     };
     let path = format!("/v1/projects/{}/vm-import-plans", segment(&session.project));
@@ -94,19 +104,20 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     if let Some(refusal) = plan.refusal.take() {
         return Err(refusal.into());
     }
-    let uploads = uploads(args, &definition, &plan)?;
+    let uploads = match &remote {
+        Some(remote) => remote_uploads(args, remote, &plan)?,
+        None => uploads(args, &definition, &plan)?,
+    };
     if session.is_table() && !plan.changes.is_empty() {
         output::note(report::changes(&plan));
     }
     let mut spec = response.value["spec"].clone();
     let mut images = Vec::new();
     for upload in &uploads {
-        let (pool, file) = (args.pool.as_deref(), &upload.file);
-        if let Err(failure) = image::import_file(session, file, &upload.image, pool).await {
+        if let Err(failure) = upload.run(session, args.pool.as_deref(), &mut images).await {
             delete_images(session, &images).await;
             return Err(failure);
         }
-        images.push(upload.image.as_str());
         match upload.disk {
             Some(position) => spec["disks"][position]["image"] = upload.image.as_str().into(),
             None => spec["image"] = upload.image.as_str().into(),
@@ -137,15 +148,59 @@ fn request(args: &ImportArgs, definition: &Definition) -> Value {
     body
 }
 
-/// A file that becomes an image.
-struct Upload {
-    file: PathBuf,
+/// A file or a remote disk that becomes an image.
+struct Upload<'a> {
+    source: Source<'a>,
     image: String,
     /// The position of its disk; `None` for an OVA, which has all disks.
     disk: Option<usize>,
 }
 
-fn uploads(args: &ImportArgs, definition: &Definition, plan: &ImportPlan) -> Result<Vec<Upload>> {
+enum Source<'a> {
+    File(PathBuf),
+    Remote(&'a RemoteVm, &'a ImportDisk),
+}
+
+impl Upload<'_> {
+    /// Adds the image to `images` as soon as it exists.
+    async fn run(
+        &self,
+        session: &Session,
+        pool: Option<&str>,
+        images: &mut Vec<String>,
+    ) -> Result<()> {
+        match &self.source {
+            Source::File(file) => image::import_file(session, file, &self.image, pool).await?,
+            Source::Remote(vm, disk) => vm.copy_disk(session, disk, &self.image, pool).await?,
+        }
+        images.push(self.image.clone());
+        match &self.source {
+            Source::File(_) => Ok(()),
+            Source::Remote(vm, _) => vm.require_unchanged(session).await,
+        }
+    }
+}
+
+fn remote_uploads<'a>(
+    args: &ImportArgs,
+    remote: &'a RemoteVm,
+    plan: &'a ImportPlan,
+) -> Result<Vec<Upload<'a>>> {
+    remote.require_stopped()?;
+    let image = args.image.as_deref().unwrap_or(plan.name.as_str());
+    let uploads = plan.disks.iter().enumerate().map(|(position, disk)| Upload {
+        source: Source::Remote(remote, disk),
+        image: format!("{image}-{}", disk.name),
+        disk: Some(position),
+    });
+    Ok(uploads.collect())
+}
+
+fn uploads(
+    args: &ImportArgs,
+    definition: &Definition,
+    plan: &ImportPlan,
+) -> Result<Vec<Upload<'static>>> {
     let (source, mapping) = (Path::new(&args.source), &args.mapping);
     let image = args.image.as_deref().unwrap_or(plan.name.as_str());
     if definition.is_archive {
@@ -153,19 +208,20 @@ fn uploads(args: &ImportArgs, definition: &Definition, plan: &ImportPlan) -> Res
             return Err(Failure::usage("an OVA is imported as a whole")
                 .hint("unpack it with `tar xf`, and import its .ovf file"));
         }
-        let whole = Upload { file: source.to_owned(), image: image.to_owned(), disk: None };
+        let whole =
+            Upload { source: Source::File(source.to_owned()), image: image.to_owned(), disk: None };
         return Ok(if plan.disks.is_empty() { Vec::new() } else { vec![whole] });
     }
     let directory = mapping.disk_dir.as_deref().or(source.parent()).unwrap_or(Path::new(""));
     let found = files::locate(&plan.disks, directory, &mapping.disks)?;
     let upload = |(position, file): (usize, PathBuf)| {
         let image = format!("{image}-{}", plan.disks[position].name);
-        Upload { file, image, disk: Some(position) }
+        Upload { source: Source::File(file), image, disk: Some(position) }
     };
     Ok(found.into_iter().map(upload).collect())
 }
 
-async fn delete_images(session: &Session, images: &[&str]) {
+async fn delete_images(session: &Session, images: &[String]) {
     for name in images {
         let call = ApiRequest::delete(image::NOUN.path(&session.project, name));
         if session.client.call(call).await.is_err() {

@@ -84,6 +84,19 @@ pub async fn import_file(
     task::finish(session, response).await
 }
 
+/// Uploads a stream, and waits until the image is ready.
+pub async fn import_stream(
+    session: &Session,
+    reader: super::content::Reader,
+    name: &str,
+    pool: Option<&str>,
+) -> Result<()> {
+    let mut spec = json!({"source": {"upload": {}}});
+    put(&mut spec, "pool", pool);
+    let draft = draft(name, &LabelArgs::default(), &spec);
+    task::finish(session, upload::send_stream(session, name, reader, &draft).await?).await
+}
+
 /// Imports an exported VM as an image. Returns the image name and the machine description that the
 /// export contains.
 pub async fn import_vm_export(

@@ -14,7 +14,7 @@ use tokio::fs::File;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Duration, Instant};
 
-use super::content::Content;
+use super::content::{Content, Reader};
 use super::{NOUN, pipe};
 use crate::client::{ApiRequest, ApiResponse, body};
 use crate::decode::{decode, decode_field};
@@ -45,9 +45,28 @@ pub async fn send(
     draft: &Value,
 ) -> Result<ApiResponse> {
     let source = match pipe::open(path)? {
-        Some(pipe) => Source::Pipe(pipe),
+        Some(pipe) => Source::Pipe(pipe::reader(pipe)),
         None => Source::Files(Content::open(path).await?),
     };
+    send_source(session, name, source, draft).await
+}
+
+/// Like [`send`], for content that can be read only once.
+pub async fn send_stream(
+    session: &Session,
+    name: &str,
+    reader: Reader,
+    draft: &Value,
+) -> Result<ApiResponse> {
+    send_source(session, name, Source::Pipe(reader), draft).await
+}
+
+async fn send_source(
+    session: &Session,
+    name: &str,
+    source: Source,
+    draft: &Value,
+) -> Result<ApiResponse> {
     let mut signals = Signals::watch()?;
     let created = session.create(&NOUN, draft).await?;
     let task = created.task.as_deref();
@@ -64,7 +83,7 @@ pub async fn send(
 
 enum Source {
     Files(Content),
-    Pipe(std::fs::File),
+    Pipe(Reader),
 }
 
 struct Upload<'a> {
@@ -89,9 +108,9 @@ impl Upload<'_> {
         }
     }
 
-    async fn send_pipe(&self, file: std::fs::File) -> Result<ApiResponse> {
+    async fn send_pipe(&self, inner: Reader) -> Result<ApiResponse> {
         let progress = Progress::new(NOUN.display_name(self.name));
-        let reader = Counted { inner: pipe::reader(file), done: 0, total: 0, progress };
+        let reader = Counted { inner, done: 0, total: 0, progress };
         let call = ApiRequest::new(Method::PUT, self.path_of_content())
             .header(CONTENT_TYPE, "application/octet-stream")
             .body(body::reading(reader));

@@ -57,6 +57,9 @@ pub struct VmInfo {
     pub disks: Vec<DiskInfo>,
     #[serde(default)]
     pub nics: Vec<NicInfo>,
+    /// The kinds of its other devices, as in a `.vmx` file: `cdrom`, `vtpm`, `floppy`, `usb`.
+    #[serde(default)]
+    pub other_devices: Vec<String>,
     /// The IP addresses that the guest reports.
     #[serde(default)]
     pub addresses: Vec<String>,
