@@ -38,6 +38,7 @@ mod start;
 mod stored;
 mod tenants;
 mod tsdb;
+mod vsphere;
 mod workers;
 
 use anyhow::Result;
@@ -138,6 +139,9 @@ pub fn run(args: &Args) -> Result<()> {
 fn measure_engines(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()> {
     if wanted("containers") {
         containers::measure(report)?;
+    }
+    if wanted("vsphere") {
+        vsphere::measure(report)?;
     }
     if wanted("tsdb") {
         tsdb::measure(report)?;

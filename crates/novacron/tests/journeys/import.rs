@@ -1,3 +1,3 @@
 //! VMs of other hypervisors are imported and boot under QEMU.
 
-mod formats;
+pub mod formats;

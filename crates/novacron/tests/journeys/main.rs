@@ -20,3 +20,4 @@ mod node;
 mod release;
 mod storage;
 mod support;
+mod vsphere;

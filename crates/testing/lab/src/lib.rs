@@ -19,6 +19,7 @@ mod network;
 mod postgres;
 mod process;
 mod test_host;
+mod vsphere;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,6 +37,7 @@ use network::Network;
 pub use postgres::Postgres;
 pub use process::kill_guests;
 pub use test_host::{RootFs, TestHost, TestHostConfig};
+pub use vsphere::VsphereSimulator;
 
 /// Long enough for a heavily loaded machine.
 const TIMEOUT: Duration = Duration::from_mins(2);

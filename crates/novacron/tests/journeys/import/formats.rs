@@ -1,7 +1,7 @@
 //! One VM with two disks, as each source describes it.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
@@ -81,16 +81,21 @@ fn import_and_boot(daemon: &Daemon, file: &Path, name: &str, bus: &str, model: &
     daemon.run(&["stop", name, "--force", "--timeout", "0s"]);
 }
 
+/// Writes an OVA whose first disk prints `os has booted`.
+pub fn write_ova(dir: &Path) -> PathBuf {
+    write_disks(dir, "streamOptimized");
+    fs::write(dir.join("app.ovf"), OVF.replace("os.vmdk", "the%20os.vmdk")).unwrap();
+    fs::rename(dir.join("os.vmdk"), dir.join("the os.vmdk")).unwrap();
+    let ova = dir.join("app.ova");
+    let [from, to] = [dir, ova.as_path()].map(|path| path.to_str().unwrap());
+    run_on_host("tar", &["-C", from, "-cf", to, "app.ovf", "data.vmdk", "the os.vmdk"]);
+    ova
+}
+
 #[test]
 fn an_ova_boots() {
     let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
-    write_disks(dir.path(), "streamOptimized");
-    fs::write(dir.path().join("app.ovf"), OVF.replace("os.vmdk", "the%20os.vmdk")).unwrap();
-    fs::rename(dir.path().join("os.vmdk"), dir.path().join("the os.vmdk")).unwrap();
-    let ova = dir.path().join("app.ova");
-    let [from, to] = [dir.path(), ova.as_path()].map(|path| path.to_str().unwrap());
-    run_on_host("tar", &["-C", from, "-cf", to, "app.ovf", "data.vmdk", "the os.vmdk"]);
-    import_and_boot(&daemon, &ova, "app", "sata", "e1000e");
+    import_and_boot(&daemon, &write_ova(dir.path()), "app", "sata", "e1000e");
 }
 
 #[test]

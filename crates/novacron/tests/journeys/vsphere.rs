@@ -1,0 +1,7 @@
+//! Remote hypervisors and the vSphere driver, against the govmomi simulator.
+
+mod failures;
+mod fixture;
+mod import;
+mod lifecycle;
+mod three_drivers;

@@ -1,0 +1,121 @@
+//! The everyday verbs, discovery and adoption.
+
+use serde_json::json;
+
+use super::fixture::{FIRST, Fixture, SECOND};
+
+#[test]
+fn a_vm_goes_through_its_whole_lifecycle() {
+    let fixture = Fixture::start(&[]);
+    fixture.run("create web --driver vsphere --cpus 1 --memory 256MiB --disk 1GiB");
+    let id = fixture.counterpart("web");
+    let power = || fixture.property(&id, "runtime.powerState");
+    for (verb, state) in [
+        ("start", "poweredOn"),
+        ("pause", "suspended"),
+        ("resume", "poweredOn"),
+        ("reset", "poweredOn"),
+        ("restart", "poweredOn"),
+        ("stop", "poweredOff"),
+    ] {
+        fixture.run(&format!("{verb} web"));
+        assert_eq!(power(), state, "{verb}");
+    }
+    fixture.run("set web --cpus 2 --memory 512MiB");
+    fixture.run("start web");
+    assert_eq!(fixture.property(&id, "config.hardware.numCPU"), "2");
+    assert_eq!(fixture.property(&id, "config.hardware.memoryMB"), "512");
+
+    let node = || fixture.daemon.vm("web")["status"]["placement"]["node"].clone();
+    let before = (node(), fixture.property(&id, "runtime.host"));
+    fixture.run("migrate web");
+    assert!(node() != before.0 && fixture.property(&id, "runtime.host") != before.1);
+
+    fixture.modifications();
+    fixture.run("snapshot create web before");
+    fixture.run("snapshot restore web before --stop --yes");
+    fixture.run("snapshot delete web before --yes");
+    let calls = fixture.modifications().join(",");
+    for method in ["CreateSnapshot_Task", "RevertToSnapshot_Task", "RemoveSnapshot_Task"] {
+        assert_eq!(calls.matches(method).count(), 1, "{calls}");
+    }
+    assert_eq!(power(), "poweredOn");
+
+    fixture.run("clone web copy");
+    assert_ne!(fixture.counterpart("copy"), id);
+    assert!(fixture.fails_with(1, "exec web -- true").contains("vsphere"));
+    fixture.run("delete web copy --force --yes");
+    let is_original = |vms: &serde_json::Value| vms.as_array().unwrap().len() == 2;
+    fixture.daemon.until(&["hypervisor", "vms", "vc1"], "only the first VMs", is_original);
+    fixture.run("hypervisor delete vc1 --yes");
+    assert_eq!(fixture.daemon.json(&["node", "list"]).as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn only_adopted_vms_are_modified_and_outside_changes_stay() {
+    let fixture = Fixture::start(&[]);
+    assert_eq!(fixture.daemon.json(&["list"]), json!([]));
+    fixture.run(&format!("hypervisor adopt vc1 {FIRST} --name db"));
+    let id = fixture.counterpart("db");
+    fixture.wait_for_state("db", "running");
+    assert!(fixture.fails_with(4, &format!("hypervisor adopt vc1 {id}")).contains("already"));
+    assert!(fixture.fails_with(4, "delete db --force --yes").contains("protected"));
+    assert!(fixture.fails_with(4, "hypervisor delete vc1 --yes").contains("\"db\""));
+    assert_eq!(fixture.modifications(), [""; 0]);
+
+    fixture.outside("PowerOffVM_Task", &id, "");
+    fixture.outside("ReconfigVM_Task", &id, "<spec><memoryMB>64</memoryMB></spec>");
+    fixture.daemon.vm_until("db", "the outside changes", |vm| {
+        vm["spec"]["run"] == "stopped" && vm["spec"]["memory"] == 64 << 20
+    });
+    assert!(fixture.run("events").contains("changed outside"));
+    assert_eq!(fixture.modifications().len(), 2);
+
+    fixture.run("start db");
+    fixture.run("hypervisor release vc1 db --yes");
+    assert_eq!(fixture.modifications(), [format!("PowerOnVM_Task {id}")]);
+    assert_eq!(fixture.daemon.json(&["list"]), json!([]));
+
+    // A VM that is destroyed outside is reported, and not created again.
+    fixture.run(&format!("hypervisor adopt vc1 {SECOND} --name gone"));
+    let id = fixture.counterpart("gone");
+    fixture.outside("PowerOffVM_Task", &id, "");
+    fixture.outside("Destroy_Task", &id, "");
+    fixture.wait_for_state("gone", "failed");
+    assert!(fixture.fails_with(4, "start gone").contains("no longer exists"));
+    fixture.run("delete gone --unprotect --yes");
+    assert_eq!(fixture.modifications().len(), 2);
+}
+
+#[test]
+fn tenants_clone_only_templates_and_only_in_allowed_projects() {
+    let fixture = Fixture::start(&[]);
+    let launch = format!("launch {FIRST} web --driver vsphere --cpus 2 --memory 128MiB");
+    assert!(fixture.fails_with(2, &launch).contains("no template"));
+    let id = fixture.id_of(FIRST);
+    fixture.outside("PowerOffVM_Task", &id, "");
+    fixture.outside("MarkAsTemplate", &id, "");
+    // The simulator does not report this property to change feeds, so a new session reads it.
+    fixture.simulator.request("/test/expire", &[]).unwrap();
+    let path = ["hypervisor", "vms", "vc1"];
+    fixture.daemon.until(&path, "a template", |vms| vms.to_string().contains("\"template\":true"));
+    fixture.run(&launch);
+    let info = &fixture.daemon.vm("web")["status"]["remote"]["vm"];
+    assert_eq!((&info["cpus"], &info["power"]), (&json!(2), &json!("running")));
+
+    fixture.run("project create team");
+    assert!(fixture.fails_with(2, &format!("--project team {launch}")).contains("may use no"));
+    let other_network = "create x --driver vsphere --network DC0_DVPG0";
+    assert!(fixture.fails_with(2, other_network).contains("offers no network"));
+    fixture.run("hypervisor set vc1 --network DC0_DVPG0");
+    fixture.run(other_network);
+}
+
+#[test]
+fn a_standalone_esxi_host_works_without_clones() {
+    let fixture = Fixture::start(&["-esx"]);
+    fixture.run("create web --driver vsphere --cpus 1 --memory 256MiB");
+    fixture.run("start web");
+    assert!(fixture.fails_with(1, "clone web copy").contains("cannot clone"));
+    fixture.run("delete web copy --force --yes");
+}
