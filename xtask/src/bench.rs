@@ -38,6 +38,7 @@ mod start;
 mod stored;
 mod tenants;
 mod tsdb;
+mod volume_move;
 mod vsphere;
 mod workers;
 
@@ -142,6 +143,9 @@ fn measure_engines(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result
     }
     if wanted("vsphere") {
         vsphere::measure(report)?;
+    }
+    if wanted("volume-move") {
+        volume_move::measure(report)?;
     }
     if wanted("tsdb") {
         tsdb::measure(report)?;

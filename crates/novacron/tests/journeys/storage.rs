@@ -1,14 +1,20 @@
-//! Images, volumes, snapshots, clones and exports, also with crashes and full disks.
+//! Pools, images, volumes, snapshots, clones and exports, also with crashes and full disks.
 
 pub mod archive;
+pub mod block_pools;
+pub mod ceph;
 pub mod clones;
 pub mod exports;
 pub mod https;
 pub mod images;
 pub mod killed_in_steps;
 pub mod local_import;
+pub mod lvm;
+pub mod moves;
 pub mod no_space;
 pub mod odd_paths;
+pub mod pool_contract;
 pub mod snapshots;
 pub mod tiering;
 pub mod volumes;
+pub mod writer;

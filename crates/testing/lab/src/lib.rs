@@ -10,8 +10,10 @@
 //! reach each other but no other node. The lab's directory records everything needed to tear it
 //! down, even if the process that created it was killed.
 //!
-//! [`Postgres`] is a database server for such nodes. [`TestHost`] is an emulated machine with KVM.
+//! [`Postgres`] and [`Ceph`] are servers for such nodes.
+//! [`TestHost`] is an emulated machine with KVM.
 
+mod ceph;
 mod containers;
 mod debian;
 mod guest;
@@ -30,6 +32,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+pub use ceph::Ceph;
 pub use containers::ContainerHost;
 pub use debian::debian_without_cloud_init;
 pub use guest::{Netns, StandInGuest};

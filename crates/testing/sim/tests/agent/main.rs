@@ -29,4 +29,5 @@ mod shared;
 mod stop_guests;
 mod test_cluster;
 mod volume_copies;
+mod volume_moves;
 mod workers;

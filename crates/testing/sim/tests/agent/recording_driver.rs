@@ -223,6 +223,10 @@ impl Hypervisor for RecordingDriver {
         Hypervisor::freeze(&self.driver)
     }
 
+    fn disk_moves(&self) -> Option<&dyn novacron_driver::disk_move::DiskMoves> {
+        self.driver.disk_moves()
+    }
+
     fn migration(&self) -> Option<&dyn Migration> {
         self.driver.migration()
     }

@@ -1,0 +1,129 @@
+//! RBD pools on a real Ceph cluster with authentication.
+
+use novacron_lab::Ceph;
+use novacron_model::Secret;
+use novacron_model::storage::pool::{PoolKind, PoolSpec, RbdPool};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::writer::{self, begin_move, create_pool, outcome, pool_of};
+use super::{block_pools, pool_contract};
+use crate::cluster::membership::three_voters;
+use crate::migration::live::node_of;
+use crate::support::daemon::{Daemon, eventually, free_port, pid_of, processes, signal};
+use crate::support::qmp::Qmp;
+
+const POOL: [&str; 3] = ["pool", "show", "ceph"];
+
+fn add_pool(daemon: &Daemon, ceph: &Ceph) {
+    let (monitor, key) = (ceph.monitor(), ceph.key_file());
+    let access = ["--monitor", &monitor, "--key-file", key.to_str().unwrap()];
+    let flags = ["--rbd", Ceph::POOL, "--ceph-user", Ceph::USER, "--tier", "warm"];
+    create_pool(daemon, "ceph", &[&flags[..], &access].concat());
+}
+
+#[tokio::test]
+async fn an_rbd_pool_keeps_the_contract() {
+    let ceph = Ceph::start(free_port()).unwrap();
+    let rbd = RbdPool {
+        pool: Ceph::POOL.to_owned(),
+        monitors: vec![ceph.monitor()],
+        user: Some(Ceph::USER.to_owned()),
+        key: Some(Secret::Plain(ceph.key().unwrap())),
+    };
+    let spec =
+        PoolSpec { kind: PoolKind::Rbd, shared: true, rbd: Some(rbd), ..PoolSpec::default() };
+    pool_contract::check(&spec).await;
+    assert_eq!(ceph.run("rbd", &["ls", Ceph::POOL]).unwrap(), "");
+}
+
+#[test]
+fn a_guest_lives_on_rbd() {
+    let (ceph, (_dir, [a, _b, _c])) = (Ceph::start(free_port()).unwrap(), three_voters());
+    add_pool(&a, &ceph);
+    assert_eq!(a.json(&POOL)["spec"]["rbd"]["key"], json!({"set": true}));
+    block_pools::run_lifecycle(&a, "ceph", || {
+        a.run(&["migrate", "web", "--max-downtime", "5s"]);
+    });
+    assert_eq!(ceph.run("rbd", &["ls", Ceph::POOL]).unwrap(), "");
+    assert!(!a.log().contains(&ceph.key().unwrap()));
+}
+
+#[test]
+fn a_guest_and_a_move_wait_until_ceph_is_back() {
+    let (ceph, daemon) = (Ceph::start(free_port()).unwrap(), Daemon::start());
+    add_pool(&daemon, &ceph);
+    let is_failed = |pool: &Value| pool["status"]["state"] == "failed";
+    daemon.run(&["pool", "set", "ceph", "--ceph-user", "unknown"]);
+    daemon.until(&POOL, "a refused login", is_failed);
+    daemon.run(&["pool", "set", "ceph", "--ceph-user", Ceph::USER]);
+    daemon.until(&POOL, "ready", |pool| !is_failed(pool));
+
+    writer::start(&daemon, "ceph", &[]);
+    let pid = pid_of(&daemon.vm("web"));
+    let task = begin_move(&daemon, "default", "1MiB");
+    ceph.signal(Signal::STOP);
+    daemon.until(&POOL, "unreachable", is_failed);
+    daemon.run(&["volume", "create", "local", "--size", "8MiB"]);
+    ceph.signal(Signal::CONT);
+    daemon.until(&POOL, "ready again", |pool| !is_failed(pool));
+    let has_moved = outcome(&daemon, &task)["state"] == "succeeded";
+    assert_eq!(pool_of(&daemon), if has_moved { "default" } else { "ceph" });
+    assert_eq!(ceph.run("rbd", &["ls", Ceph::POOL]).unwrap().is_empty(), has_moved);
+    writer::wait_for_writes(&daemon);
+    assert_eq!(pid_of(&daemon.vm("web")), pid);
+    writer::verify(&daemon);
+}
+
+#[test]
+fn a_volume_moves_between_rbd_pools_and_is_deleted_after_a_crash() {
+    let (ceph, dir) = (Ceph::start(free_port()).unwrap(), tempfile::tempdir().unwrap());
+    let mut daemon = Daemon::stopped(&dir.path().join("data"), &[])
+        .env("CEPH_CONF", ceph.configuration().to_str().unwrap());
+    daemon.up();
+    add_pool(&daemon, &ceph);
+    // This pool takes its monitors and its key from the node's own configuration.
+    create_pool(&daemon, "second", &["--rbd", Ceph::POOL]);
+    writer::start(&daemon, "ceph", &["--restart", "never"]);
+    daemon.run(&["volume", "move", "data", "--pool", "second"]);
+    writer::verify(&daemon);
+    signal(pid_of(&daemon.vm("web")), Signal::KILL);
+    daemon.run(&["delete", "web", "--yes", "--force"]);
+    daemon.run(&["volume", "delete", "data", "--yes"]);
+    assert_eq!(ceph.run("rbd", &["ls", Ceph::POOL]).unwrap(), "");
+}
+
+#[test]
+fn a_frozen_node_is_blocklisted_before_its_vm_restarts() {
+    let (ceph, (_dir, mut nodes)) = (Ceph::start(free_port()).unwrap(), three_voters());
+    add_pool(&nodes[0], &ceph);
+    writer::start(&nodes[0], "ceph", &["--ha", "restart"]);
+    let message = nodes[0].fails_with(4, &["volume", "move", "data", "--pool", "default"]);
+    assert!(message.contains("could not fail over"), "{message}");
+    let (vm, old_node) = (nodes[0].vm("web"), node_of(&nodes[0]));
+    let index = ["a", "b", "c"].iter().position(|name| *name == old_node).unwrap();
+    let written = *writer::boots(&nodes[index]).concat().last().unwrap();
+
+    // The guest survives its node's fencing watchdogs, so only Ceph can stop it.
+    signal(pid_of(&vm), Signal::STOP);
+    let watchdogs = processes(&["keeper", nodes[index].data().to_str().unwrap()]);
+    for pid in &watchdogs {
+        signal(*pid, Signal::STOP);
+    }
+    nodes[index].kill();
+    for pid in &watchdogs {
+        signal(*pid, Signal::KILL);
+    }
+    let client = &nodes[(index + 1) % 3];
+    client.vm_until("web", "running elsewhere", |now| {
+        now["status"]["state"] == "running" && now["status"]["runtime"]["pid"] != pid_of(&vm)
+    });
+    assert!(ceph.run("ceph", &["osd", "blocklist", "ls"]).unwrap().contains("127.0.0.1:0/"));
+    writer::wait_for_writes(client);
+    assert!(writer::boots(client).last().unwrap()[0] > written);
+
+    signal(pid_of(&vm), Signal::CONT);
+    let status = || Qmp::of(&nodes[index], &vm).call("query-status", &json!({}))["status"].take();
+    eventually("a rejected write of the old guest", || status() == "io-error");
+    writer::verify(client);
+}

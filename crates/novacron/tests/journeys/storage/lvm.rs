@@ -1,0 +1,135 @@
+//! LVM-thin pools. The machine that runs the tests may lack device-mapper, so each test runs this
+//! test program again on the nested test host.
+
+use std::fmt::Write;
+use std::fs::File;
+
+use novacron_lab::{RootFs, TestHost, TestHostConfig};
+use novacron_model::storage::pool::{LvmPool, PoolKind, PoolSpec};
+
+use super::writer::{self, create_pool, pool_of};
+use super::{block_pools, pool_contract};
+use crate::cluster::membership::{server, token};
+use crate::support::daemon::{Daemon, guest, run_on_host};
+
+const SET_UP: &str = "
+    mkdir /run/work
+    export TMPDIR=/run/work NOVACRON_ON_TEST_HOST=1
+    vgcreate vg0 /dev/vda
+    lvcreate --type thin-pool --size 400M --name thin vg0
+    lvcreate --type thin-pool --size 16M --name tiny --errorwhenfull y vg0
+";
+
+/// Runs the named test on a test host. Returns `false` there, where the test must do its work.
+fn ran_on_test_host(name: &str) -> bool {
+    if std::env::var_os("NOVACRON_ON_TEST_HOST").is_some() {
+        return false;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let disk = dir.path().join("disk");
+    File::create(&disk).unwrap().set_len(1 << 30).unwrap();
+    let mut config = TestHostConfig::new(guest("hostkernel"), RootFs::Outer);
+    config.modules.extend(["virtio_blk", "dm_thin_pool"].map(String::from));
+    let drive = format!("file={},format=raw,if=virtio,cache=unsafe", disk.display());
+    config.qemu_args = vec!["-drive".to_owned(), drive];
+    config.timeout *= 2;
+    let mut script = SET_UP.to_owned();
+    let is_passed_on = |name: &str| name.starts_with("NOVACRON_") || name.contains("_BIN_EXE_");
+    for (name, value) in std::env::vars().filter(|(name, _)| is_passed_on(name)) {
+        writeln!(script, "export {name}='{value}'").unwrap();
+    }
+    let (directory, program) = (std::env::current_dir().unwrap(), std::env::current_exe().unwrap());
+    writeln!(script, "cd '{}'", directory.display()).unwrap();
+    writeln!(script, "export CARGO_MANIFEST_DIR=$PWD").unwrap();
+    writeln!(script, "'{}' --exact storage::lvm::{name}", program.display()).unwrap();
+    let output = TestHost::start(config).unwrap().run(&script);
+    let output = output.unwrap_or_else(|error| panic!("{error}"));
+    assert!(output.contains("1 passed"), "{output}");
+    true
+}
+
+fn thin_volumes() -> String {
+    run_on_host("lvs", &["--noheadings", "-o", "lv_name", "--select", "segtype=thin"])
+}
+
+#[tokio::test]
+async fn an_lvm_pool_keeps_the_contract() {
+    if ran_on_test_host("an_lvm_pool_keeps_the_contract") {
+        return;
+    }
+    let lvm = LvmPool { volume_group: "vg0".to_owned(), thin_pool: "thin".to_owned() };
+    pool_contract::check(&PoolSpec { kind: PoolKind::Lvm, lvm: Some(lvm), ..PoolSpec::default() })
+        .await;
+    assert_eq!(thin_volumes(), "");
+}
+
+#[test]
+fn a_guest_lives_on_lvm() {
+    if ran_on_test_host("a_guest_lives_on_lvm") {
+        return;
+    }
+    let daemon = Daemon::start();
+    create_pool(&daemon, "nvme", &["--lvm", "vg0/thin", "--tier", "hot"]);
+    block_pools::run_lifecycle(&daemon, "nvme", || ());
+    assert_eq!(thin_volumes(), "");
+}
+
+#[test]
+fn a_full_thin_pool_pauses_its_guest_and_refuses_moves() {
+    if ran_on_test_host("a_full_thin_pool_pauses_its_guest_and_refuses_moves") {
+        return;
+    }
+    let daemon = Daemon::start();
+    create_pool(&daemon, "tiny", &["--lvm", "vg0/tiny"]);
+    writer::start(&daemon, "tiny", &[]);
+    let message = daemon.fails_with(4, &["set", "web", "--ha", "restart"]);
+    assert!(message.contains("local pool \"tiny\""), "{message}");
+
+    run_on_host(
+        "lvcreate",
+        &["--name", "filler", "--virtualsize", "32M", "--thinpool", "vg0/tiny"],
+    );
+    run_on_host("sh", &["-c", "! dd if=/dev/zero of=/dev/vg0/filler bs=1M count=32 oflag=direct"]);
+    let paused = daemon.vm_until("web", "paused", |vm| vm["status"]["state"] == "paused");
+    assert!(paused["status"]["reason"].as_str().unwrap().contains("full"), "{paused}");
+    daemon.run(&["volume", "create", "other", "--image", "writer"]);
+    assert!(!daemon.cli(&["volume", "move", "other", "--pool", "tiny"]).status.success());
+    assert_eq!(thin_volumes().lines().count(), 2);
+
+    run_on_host("lvextend", &["--size", "128M", "vg0/tiny"]);
+    daemon.run(&["resume", "web"]);
+    writer::wait_for_writes(&daemon);
+    // A host may boot without activating its volumes.
+    writer::power_off(&daemon);
+    run_on_host("vgchange", &["--activate", "n", "vg0"]);
+    daemon.run(&["start", "web"]);
+    writer::wait_for_writes(&daemon);
+    writer::verify(&daemon);
+}
+
+#[test]
+fn a_vm_migrates_between_thin_pools() {
+    if ran_on_test_host("a_vm_migrates_between_thin_pools") {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut a = server(dir.path(), "a", &[]);
+    a.up();
+    // Both nodes see one volume group here, so each gets a thin pool of its own.
+    run_on_host("lvextend", &["--size", "128M", "vg0/tiny"]);
+    create_pool(&a, "one", &["--lvm", "vg0/thin"]);
+    writer::start(&a, "one", &[]);
+    let token = token(&a, &["--role", "worker"]);
+    let mut b = server(dir.path(), "b", &["--join", &token]);
+    b.up();
+    create_pool(&a, "two", &["--lvm", "vg0/tiny"]);
+    a.run(&["migrate", "web", "--pool", "two", "--max-downtime", "30s"]);
+    writer::wait_for_writes(&a);
+    writer::power_off(&a);
+    a.vm_until("web", "the source cleaned up", |vm| vm["status"]["left"][0].is_null());
+    a.run(&["migrate", "web", "--pool", "one"]);
+    a.run(&["start", "web"]);
+    writer::wait_for_writes(&a);
+    writer::verify(&a);
+    assert_eq!((pool_of(&a).as_str(), thin_volumes().lines().count()), ("one", 1));
+}
