@@ -3,7 +3,7 @@ import { cacheObject, cacheTask } from './cache'
 import { noteRenewal, request, send } from './client'
 import { listPath, objectPath } from './kinds'
 import type {
-  DeletePreview, DiskBus, DrainRequest, GrantSpec, GroupSpec, Image, ImageDraft, JoinTokenSpec, KindName, NewJoinToken, NewToken, Node, NodePatch, ObjectRef, Profile, Provider, Quota,
+  DeletePreview, DiskBus, DrainRequest, GrantSpec, GroupSpec, Image, ImageDraft, JoinTokenSpec, KindName, NewJoinToken, NewToken, Node, NodePatch, ObjectRef, Pool, Profile, Provider, Quota,
   RecoveryCodes, SecondFactorChoice, SecondFactorOffer, SignIn, SignInLink, Snapshot, StopRequest, Task, Ticket, TicketRequest, User, UserSpec, Vm, VmDraft, VmPatch, Volume, VolumeDraft,
 } from './types'
 
@@ -53,8 +53,16 @@ export const createImage = (project: string, draft: ImageDraft) => create<Image>
 export const createGroup = (project: string, name: string, spec: GroupSpec) => create('group', project, { meta: { name }, spec })
 
 /** Without `path`, the pool is stored in each node's data directory. */
-export const createPool = (name: string, path?: string, shared?: boolean) =>
-  create('pool', '', { meta: { name }, spec: { kind: 'dir', path, shared } })
+export const createPool = (name: string, spec: object) => create('pool', '', { meta: { name }, spec })
+
+/** `spec` is a merge patch: `null` removes a field. */
+export async function patchPool(name: string, spec: object): Promise<void> {
+  cacheObject('pool', await request<Pool>('PATCH', objectPath('pool', '', name), { body: { spec } }))
+}
+
+export async function moveVolume({ meta }: Volume, body: { pool: string; bandwidth?: number; reset_change_tracking: boolean }): Promise<void> {
+  cacheTask(await request<Task>('POST', `${objectPath('volume', meta.project ?? '', meta.name)}/move`, { body }))
+}
 
 export const createProfile = (name: string, spec: Profile['spec']) => create('profile', '', { meta: { name }, spec })
 

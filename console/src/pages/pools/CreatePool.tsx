@@ -1,28 +1,72 @@
 // The form for a new pool.
 import { useState } from 'react'
 import { createPool } from '../../api/actions'
-import { TextField } from '../../components/Field'
+import { CommandLine } from '../../components/Copy'
+import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
+import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
+
+const KINDS = [{ value: 'dir', label: 'Directory' }, { value: 'lvm', label: 'LVM thin pool' }, { value: 'rbd', label: 'Ceph RBD' }]
+
+interface Form extends PoolSettings {
+  name: string
+  kind: string
+  /** The directory, `VG/THIN`, or the Ceph pool. */
+  location: string
+  shared: boolean
+}
+
+function specOf(form: Form): object {
+  const location = form.location.trim()
+  const common = { kind: form.kind, tier: form.tier || undefined, cost: costOf(form) }
+  if (form.kind === 'dir') return { ...common, path: location || undefined, shared: form.shared || undefined }
+  const [group, ...thin] = location.split('/')
+  if (form.kind === 'lvm') return { ...common, lvm: { volume_group: group, thin_pool: thin.join('/') } }
+  return { ...common, rbd: { pool: location, monitors: monitorsOf(form), user: form.user || undefined, key: form.key.trim() || undefined } }
+}
+
+function commandOf(form: Form): string {
+  const flag = (name: string, value: string): string => (value.trim() ? ` --${name} ${value.trim()}` : '')
+  const ceph = flag('monitor', monitorsOf(form).join(',')) + flag('ceph-user', form.user) + flag('key-file', form.key && '-')
+  const place = form.kind === 'dir' ? flag('path', form.location) + (form.shared ? ' --shared' : '') : flag(form.kind, form.location)
+  return `novacron pool create ${form.name || 'NAME'}${place}${form.kind === 'rbd' ? ceph : ''}${flag('tier', form.tier)}${flag('cost', form.cost)}`
+}
 
 export function CreatePool({ onClose }: { onClose: () => void }) {
-  const [name, setName] = useState('')
-  const [path, setPath] = useState('')
-  const [shared, setShared] = useState(false)
-  const submit = () => createPool(name, path.trim() || undefined, shared || undefined)
+  const [form, setForm] = useState<Form>({ name: '', kind: 'dir', location: '', shared: false, tier: '', cost: '', monitors: '', user: '', key: '' })
+  const set = (change: Partial<Form>): void => setForm({ ...form, ...change })
+  const { name, kind, location, shared } = form
+  const place = { value: location, onChange: (event: { target: { value: string } }) => set({ location: event.target.value }) }
+  const incomplete = !name || ((shared || kind !== 'dir') && !location.trim())
   return (
-    <FormDialog title="Create a pool" submit="Create" onSubmit={submit} onClose={onClose} disabled={!name || (shared && !path.trim())}>
+    <FormDialog title="Create a pool" submit="Create" onSubmit={async () => createPool(name, specOf(form))} onClose={onClose} disabled={incomplete}>
       {(problem) => (
         <>
-          <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />
-          <TextField
-            label={shared ? 'Directory' : 'Directory (optional)'} value={path} placeholder={shared ? '/srv/nfs' : '/srv/novacron'} error={errorAt(problem, 'spec.path')}
-            hint={shared ? 'An absolute path that is mounted on every node' : 'An absolute path on each node. The default is in the node’s data directory'}
-            onChange={(event) => setPath(event.target.value)}
-          />
-          <label className="flex items-center gap-2">
-            <input type="checkbox" className="size-4 accent-accent" checked={shared} onChange={(event) => setShared(event.target.checked)} /> The same
-            directory on all nodes, such as a mounted NFS export
-          </label>
+          <div className="grid grid-cols-2 gap-3">
+            <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => set({ name: event.target.value })} />
+            <SelectField label="Kind" value={kind} options={KINDS} onChange={(event) => set({ kind: event.target.value, location: '', shared: false })} />
+          </div>
+          {kind === 'dir' && (
+            <>
+              <TextField
+                label={shared ? 'Directory' : 'Directory (optional)'} placeholder={shared ? '/srv/nfs' : '/srv/novacron'} error={errorAt(problem, 'spec.path')} {...place}
+                hint={shared ? 'An absolute path that is mounted on every node' : 'An absolute path on each node. The default is in the node’s data directory'}
+              />
+              <label className="flex items-center gap-2">
+                <input type="checkbox" className="size-4 accent-accent" checked={shared} onChange={(event) => set({ shared: event.target.checked })} /> The same
+                directory on all nodes, such as a mounted NFS export
+              </label>
+            </>
+          )}
+          {kind === 'lvm' && <TextField label="Thin pool" placeholder="vg0/thin" hint="An existing thin pool, local to each node that has it" error={errorAt(problem, 'spec.lvm')} {...place} />}
+          {kind === 'rbd' && (
+            <>
+              <TextField label="Ceph pool" placeholder="vms" error={errorAt(problem, 'spec.rbd.pool')} {...place} />
+              <CephFields values={form} set={set} problem={problem} />
+            </>
+          )}
+          <TierFields values={form} set={set} problem={problem} />
+          <CommandLine text={commandOf(form)} />
         </>
       )}
     </FormDialog>

@@ -1,4 +1,4 @@
-// The list of pools: create, delete.
+// The list of pools: create, change, delete.
 import { useState } from 'react'
 import { useAllProjects } from '../../api/allProjects'
 import { useList } from '../../api/queries'
@@ -13,6 +13,7 @@ import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
+import { ChangePoolButton } from './ChangePool'
 import { CreatePool } from './CreatePool'
 
 /** Built in; cannot be deleted. */
@@ -52,9 +53,11 @@ function columns(volumes: Volume[] | undefined): Column<Pool>[] {
   return [
     { id: 'state', title: 'State', width: '6rem', narrow: true, cell: (pool) => <StateMark state={pool.status.state} title={pool.status.reason} /> },
     nameColumn(),
-    { id: 'kind', title: 'Kind', width: '5rem', choice: 'hidden', cell: (pool) => pool.spec.kind },
+    { id: 'kind', title: 'Kind', width: '4rem', choice: 'shown', cell: (pool) => pool.spec.kind },
+    { id: 'tier', title: 'Tier', width: '4rem', choice: 'shown', sort: (pool) => pool.spec.tier ?? '', cell: (pool) => pool.spec.tier ?? <Dash /> },
+    { id: 'cost', title: 'Cost', width: '5rem', right: true, choice: 'hidden', sort: (pool) => pool.spec.cost ?? 0, cell: (pool) => pool.spec.cost ?? <Dash /> },
     {
-      id: 'path', title: 'Directory', width: '9rem', choice: 'shown',
+      id: 'path', title: 'Location', width: '8rem', choice: 'shown',
       cell: (pool) => (pool.status.usage ? <CopyText text={pool.status.usage.path} /> : (pool.spec.path ?? <Dash />)),
     },
     { id: 'usage', title: 'Used', width: '13rem', sort: (pool) => (pool.status.usage ? 1 - pool.status.usage.free / pool.status.usage.total : 0), cell: (pool) => <Usage pool={pool} /> },
@@ -63,8 +66,13 @@ function columns(volumes: Volume[] | undefined): Column<Pool>[] {
     { id: 'volumes', title: 'Volumes', width: '5rem', right: true, narrow: true, sort: count, cell: (pool) => (volumes ? count(pool) : <Dash />) },
     ageColumn(),
     {
-      id: 'actions', title: '', width: '3.5rem', narrow: true, right: true,
-      cell: (pool) => pool.meta.name !== DEFAULT_NAME && <RowDelete target={refOf('pool', pool)} />,
+      id: 'actions', title: '', width: '5rem', narrow: true, right: true,
+      cell: (pool) => (
+        <span className="flex justify-end">
+          <ChangePoolButton pool={pool} />
+          {pool.meta.name !== DEFAULT_NAME && <RowDelete target={refOf('pool', pool)} />}
+        </span>
+      ),
     },
   ]
 }

@@ -14,6 +14,7 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
   const [pool, setPool] = useState('default')
   const [format, setFormat] = useState<'qcow2' | 'raw'>('qcow2')
   const [image, setImage] = useState('')
+  const rawOnly = pools.some((item) => item.meta.name === pool && item.spec.kind !== 'dir')
 
   const submit = async () => {
     const count = quantityField('spec.size', size, 'storage')
@@ -28,7 +29,7 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
           <div className="grid grid-cols-2 gap-3">
             <SelectField label="Pool" value={pool} onChange={(e) => setPool(e.target.value)} options={names(pools, 'default')} />
             <SelectField
-              label="Format" value={format} onChange={(e) => setFormat(e.target.value === 'raw' ? 'raw' : 'qcow2')}
+              label="Format" value={rawOnly ? 'raw' : format} disabled={rawOnly} onChange={(e) => setFormat(e.target.value === 'raw' ? 'raw' : 'qcow2')}
               options={[{ value: 'qcow2', label: 'qcow2 (grows, snapshots)' }, { value: 'raw', label: 'raw' }]}
             />
           </div>

@@ -1,4 +1,4 @@
-// The list of volumes: create, clone, change, delete, attach, detach.
+// The list of volumes: create, clone, change, move, delete, attach, detach.
 import { Link } from '@tanstack/react-router'
 import { Link2, Unlink } from 'lucide-react'
 import { useState } from 'react'
@@ -21,6 +21,7 @@ import { AttachDialog } from './AttachDialog'
 import { CloneButton } from './CloneVolume'
 import { CreateVolume } from './CreateVolume'
 import { ChangeButton } from './ChangeVolume'
+import { MoveButton } from './MoveVolume'
 import { ExportVolumeButton } from '../exports/ExportVolume'
 import { snapshotCounts } from './snapshots'
 import { TieringButton } from '../tiering/VolumeTiering'
@@ -31,7 +32,7 @@ const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
     cell: (volume) => <StateMark state={volume.status.state} title={volume.status.reason} />,
   },
   nameColumn(),
-  { id: 'pool', title: 'Pool', width: '6rem', choice: 'shown', sort: (volume) => volume.spec.pool, cell: (volume) => volume.spec.pool },
+  { id: 'pool', title: 'Pool', width: '6rem', choice: 'shown', sort: (volume) => volume.spec.pool, cell: (volume) => <PoolName volume={volume} /> },
   {
     id: 'size', title: 'Size', width: '5.5rem', right: true, sort: (volume) => volume.spec.size,
     cell: (volume) => bytes(volume.spec.size),
@@ -54,6 +55,11 @@ const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
   ageColumn(),
   { id: 'actions', title: '', width: '13.5rem', narrow: true, right: true, cell: (volume) => <Actions volume={volume} /> },
 ]
+
+function PoolName({ volume }: { volume: Volume }) {
+  const { moving } = volume.status
+  return moving ? <span title={`Moving from ${moving.from} to ${moving.to}`}>→ {moving.to}</span> : <>{volume.spec.pool}</>
+}
 
 function AttachedTo({ volume }: { volume: Volume }) {
   const { vm, leaving } = volume.status.attachment ?? {}
@@ -88,6 +94,7 @@ function Actions({ volume }: { volume: Volume }) {
       )}
       <CloneButton volume={volume} />
       <ChangeButton volume={volume} />
+      <MoveButton volume={volume} />
       <ExportVolumeButton volume={volume} />
       <TieringButton volume={volume} />
       <RowRename target={refOf('volume', volume)} />

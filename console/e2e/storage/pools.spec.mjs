@@ -1,0 +1,45 @@
+// Pools of each kind, their tiers, and moving a volume between them.
+import assert from 'node:assert/strict'
+import { after, afterEach, before, test } from 'node:test'
+import { saveScreenshot, TestServer } from '../support/server.mjs'
+
+let server
+let page
+before(async () => {
+  server = await TestServer.start({ hosts: 1 })
+  page = await server.newPage()
+  await server.cli('volume', 'create', 'data', '--size', '1GiB')
+})
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
+
+test('an RBD pool is created with a key that is never shown, and its tier is changed', async () => {
+  await page.goto(`${server.base}/pools`)
+  await page.getByRole('button', { name: 'Create a pool' }).click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel('Name').fill('ceph')
+  await dialog.getByLabel('Kind').selectOption('rbd')
+  await dialog.getByLabel('Ceph pool').fill('vms')
+  await dialog.getByLabel('Monitors').fill('127.0.0.1:3300')
+  await dialog.getByLabel('Cephx key').fill(`${'A'.repeat(38)}==`)
+  await dialog.getByLabel('Tier').selectOption('warm')
+  await saveScreenshot(page, 'pool-create')
+  await dialog.getByRole('button', { name: 'Create', exact: true }).click()
+  await page.getByRole('button', { name: 'Change ceph' }).click()
+  await dialog.getByLabel('Tier').selectOption('cold')
+  await dialog.getByLabel('Cost').fill('0.02')
+  await dialog.getByRole('button', { name: 'Save' }).click()
+  await page.locator('tr[data-name=ceph]').filter({ hasText: 'cold' }).filter({ hasText: /ready/i }).waitFor()
+  await saveScreenshot(page, 'pools')
+  const { spec } = await server.api(page, 'GET', '/v1/pools/ceph')
+  assert.deepEqual([spec.cost, spec.shared, spec.rbd.key], [0.02, true, { set: true }])
+})
+
+test('a volume is moved to another pool', async () => {
+  await page.goto(`${server.base}/p/default/volumes`)
+  await page.getByRole('button', { name: 'Move data' }).click()
+  await page.getByRole('dialog').getByText('novacron volume move data --pool ceph').waitFor()
+  await saveScreenshot(page, 'volume-move')
+  await page.getByRole('dialog').getByRole('button', { name: 'Move', exact: true }).click()
+  await page.locator('tr[data-name=data]').filter({ hasText: 'ceph' }).filter({ hasText: 'raw' }).waitFor()
+})

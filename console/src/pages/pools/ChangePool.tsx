@@ -1,0 +1,41 @@
+// Changes a pool's tier, cost and access to Ceph.
+import { SlidersHorizontal } from 'lucide-react'
+import { useState } from 'react'
+import { patchPool } from '../../api/actions'
+import type { Pool } from '../../api/types'
+import { FormDialog } from '../../components/FormDialog'
+import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
+
+export function ChangePoolButton({ pool }: { pool: Pool }) {
+  const [open, setOpen] = useState(false)
+  return (
+    <>
+      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Change ${pool.meta.name}`} title="Change" onClick={() => setOpen(true)}>
+        <SlidersHorizontal size={14} aria-hidden="true" />
+      </button>
+      {open && <ChangePool pool={pool} onClose={() => setOpen(false)} />}
+    </>
+  )
+}
+
+function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void }) {
+  const { tier, cost, rbd } = pool.spec
+  // The server omits an empty list.
+  const monitors = rbd?.monitors ?? []
+  const [values, setValues] = useState<PoolSettings>({ tier: tier ?? '', cost: String(cost ?? ''), monitors: monitors.join(', '), user: rbd?.user ?? '', key: '' })
+  const set = (change: Partial<PoolSettings>): void => setValues({ ...values, ...change })
+  const submit = async (): Promise<void> => {
+    const access = rbd ? { monitors: monitorsOf(values), user: values.user || null, key: values.key.trim() || undefined } : undefined
+    await patchPool(pool.meta.name, { tier: values.tier || null, cost: costOf(values) ?? null, rbd: access })
+  }
+  return (
+    <FormDialog title={`Change pool ${pool.meta.name}`} submit="Save" onSubmit={submit} onClose={onClose}>
+      {(problem) => (
+        <>
+          <TierFields values={values} set={set} problem={problem} />
+          {rbd && <CephFields values={values} set={set} problem={problem} hasKey={Boolean(rbd.key)} />}
+        </>
+      )}
+    </FormDialog>
+  )
+}

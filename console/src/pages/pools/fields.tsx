@@ -1,0 +1,55 @@
+// The fields of a pool that can change after its creation: tier, cost and access to Ceph.
+import { Problem } from '../../api/client'
+import { SelectField, TextField } from '../../components/Field'
+import { errorAt } from '../../components/FormDialog'
+
+export interface PoolSettings {
+  tier: string
+  cost: string
+  monitors: string
+  user: string
+  key: string
+}
+
+interface Props {
+  values: PoolSettings
+  set: (change: Partial<PoolSettings>) => void
+  problem: Problem | undefined
+}
+
+const TIERS = [{ value: '', label: 'None' }, { value: 'hot', label: 'Hot' }, { value: 'warm', label: 'Warm' }, { value: 'cold', label: 'Cold' }]
+
+export const monitorsOf = (values: PoolSettings): string[] => values.monitors.split(/[\s,]+/).filter(Boolean)
+
+export function costOf({ cost }: PoolSettings): number | undefined {
+  if (!cost.trim()) return undefined
+  if (Number(cost) >= 0) return Number(cost)
+  throw new Problem({ status: 0, code: 'invalid', message: 'The cost must be a number such as 0.08', field: 'spec.cost' })
+}
+
+export function TierFields({ values, set, problem }: Props) {
+  return (
+    <div className="grid grid-cols-2 gap-3">
+      <SelectField label="Tier" value={values.tier} options={TIERS} error={errorAt(problem, 'spec.tier')} onChange={(event) => set({ tier: event.target.value })} />
+      <TextField label="Cost (optional)" hint="Per GiB and month" inputMode="decimal" value={values.cost} error={errorAt(problem, 'spec.cost')} onChange={(event) => set({ cost: event.target.value })} />
+    </div>
+  )
+}
+
+export function CephFields({ values, set, problem, hasKey }: Props & { hasKey?: boolean }) {
+  return (
+    <>
+      <TextField
+        label="Monitors" value={values.monitors} placeholder="10.0.0.1, 10.0.0.2:3300" error={errorAt(problem, 'spec.rbd.monitors')}
+        hint="Empty: the monitors and the keyring in each node’s ceph.conf" onChange={(event) => set({ monitors: event.target.value })}
+      />
+      <div className="grid grid-cols-2 gap-3">
+        <TextField label="Ceph user" value={values.user} placeholder="admin" error={errorAt(problem, 'spec.rbd.user')} onChange={(event) => set({ user: event.target.value })} />
+        <TextField
+          label="Cephx key" type="password" autoComplete="off" value={values.key} hint={hasKey ? 'Empty: keep the stored key' : undefined}
+          error={errorAt(problem, 'spec.rbd.key')} onChange={(event) => set({ key: event.target.value })}
+        />
+      </div>
+    </>
+  )
+}

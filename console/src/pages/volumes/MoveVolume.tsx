@@ -1,0 +1,59 @@
+// Moves a volume to another pool, also while its VM is running.
+import { ArrowRightLeft } from 'lucide-react'
+import { useState } from 'react'
+import { moveVolume } from '../../api/actions'
+import { useList } from '../../api/queries'
+import type { Pool, Volume } from '../../api/types'
+import { CommandLine } from '../../components/Copy'
+import { SelectField, TextField } from '../../components/Field'
+import { errorAt, FormDialog } from '../../components/FormDialog'
+import { quantityField } from '../../components/quantityField'
+
+export function MoveButton({ volume }: { volume: Volume }) {
+  const [open, setOpen] = useState(false)
+  const busy = volume.status.state !== 'ready' || Boolean(volume.status.moving)
+  return (
+    <>
+      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Move ${volume.meta.name}`} title="Move to another pool" disabled={busy} onClick={() => setOpen(true)}>
+        <ArrowRightLeft size={14} aria-hidden="true" />
+      </button>
+      {open && <MoveDialog volume={volume} onClose={() => setOpen(false)} />}
+    </>
+  )
+}
+
+const labelOf = ({ meta, spec }: Pool): string => `${meta.name} (${[spec.kind, spec.tier].filter(Boolean).join(', ')})`
+
+function MoveDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
+  const { name } = volume.meta
+  const pools = (useList('pool', '').data?.items ?? []).filter((pool) => pool.meta.name !== volume.spec.pool)
+  const [chosen, setChosen] = useState('')
+  const [bandwidth, setBandwidth] = useState('')
+  const [reset, setReset] = useState(false)
+  const target = pools.find((pool) => pool.meta.name === chosen) ?? pools[0]
+  const pool = target?.meta.name ?? ''
+  const becomesRaw = volume.spec.format === 'qcow2' && target !== undefined && target.spec.kind !== 'dir'
+  const resets = becomesRaw && reset
+  const submit = async (): Promise<void> => moveVolume(volume, { pool, bandwidth: quantityField('bandwidth', bandwidth, 'bandwidth'), reset_change_tracking: resets })
+  return (
+    <FormDialog title={`Move volume ${name}`} submit="Move" onSubmit={submit} onClose={onClose} disabled={!pool}>
+      {(problem) => (
+        <>
+          <SelectField
+            label="Target pool" data-autofocus="" value={pool} error={errorAt(problem, 'pool')} onChange={(event) => setChosen(event.target.value)}
+            hint={pool ? `Now in ${volume.spec.pool}. A running guest keeps running.` : 'There is no other pool. Create one first.'}
+            options={pools.map((item) => ({ value: item.meta.name, label: labelOf(item) }))}
+          />
+          <TextField label="Bandwidth (optional)" value={bandwidth} hint="Per second, such as 100MiB" error={errorAt(problem, 'bandwidth')} onChange={(event) => setBandwidth(event.target.value)} />
+          {becomesRaw && (
+            <label className="flex items-center gap-2">
+              <input type="checkbox" className="size-4 accent-accent" checked={reset} onChange={(event) => setReset(event.target.checked)} /> Move even if the next backup must then
+              read the whole volume
+            </label>
+          )}
+          <CommandLine text={`novacron volume move ${name} --pool ${pool || 'POOL'}${bandwidth && ` --bandwidth ${bandwidth}`}${resets ? ' --reset-change-tracking' : ''}`} />
+        </>
+      )}
+    </FormDialog>
+  )
+}
