@@ -24,6 +24,7 @@ mod hardware;
 mod health;
 mod host_devices;
 mod hotplug;
+mod hypervisors;
 mod learned_models;
 mod load_balancers;
 mod maintenance;

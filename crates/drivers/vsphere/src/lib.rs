@@ -6,6 +6,8 @@ mod feed;
 mod objects;
 mod snapshots;
 mod soap;
+#[cfg(test)]
+mod tests;
 mod xml;
 
 use std::collections::BTreeMap;
