@@ -62,7 +62,7 @@ test('a VM is backed up, boot-tested and restored as a copy', async () => {
   await until('the copy runs', async () => (await show('show', 'web-2')).status.state === 'running')
 })
 
-test('a restore in place needs the name of the VM, and says why it is refused', async () => {
+test('a restore in place needs the name of the VM, and shows why it is refused', async () => {
   server.expectedErrors = [/409/]
   await click('Restore')
   await field('Restore').selectOption('in-place')

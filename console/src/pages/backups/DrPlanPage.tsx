@@ -84,7 +84,7 @@ function RunDialog({ plan, verb, onClose }: { plan: DrPlan; verb: 'test' | 'fail
   )
 }
 
-function Figure({ title, note, children }: { title: string; note: ReactNode; children: ReactNode }) {
+function Objective({ title, note, children }: { title: string; note: ReactNode; children: ReactNode }) {
   return (
     <div role="group" aria-label={title}>
       <div className="text-dim">{title}</div>
@@ -99,8 +99,8 @@ function Objectives({ plan }: { plan: DrPlan }) {
   return (
     <Panel className="space-y-4">
       <div className="grid grid-cols-2 gap-4">
-        <Figure title="Current RPO" note={spec.rpo_target ? `target ${interval(spec.rpo_target)}` : 'data lost in a failover now'}><Rpo plan={plan} /></Figure>
-        <Figure title="Measured RTO" note={rto ? <>in a {rto.mode}, <Ago time={rto.measured} /></> : 'run a test to measure it'}>{rto ? span(rto.duration_ms) : <Dash />}</Figure>
+        <Objective title="Current RPO" note={spec.rpo_target ? `target ${interval(spec.rpo_target)}` : 'data lost in a failover now'}><Rpo plan={plan} /></Objective>
+        <Objective title="Measured RTO" note={rto ? <>in a {rto.mode}, <Ago time={rto.measured} /></> : 'run a test to measure it'}>{rto ? span(rto.duration_ms) : <Dash />}</Objective>
       </div>
       <DetailList details={[
         ['Repository', <>{spec.repository}{readiness?.scanned && <>, scanned <Ago time={readiness.scanned} /></>}</>],

@@ -1,4 +1,4 @@
-//! Watches the guest of a boot test until it shows a sign of life or its time is up.
+//! Watches the guest of a boot test until it is up or the timeout expires.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ async fn watch(node: &Node, key: &Key, guest: &BootTestGuest, limit: Seconds) ->
         if let Some((handle, started)) = process(node, key, guest) {
             // A test that is resumed after its deadline still gets one probe.
             let is_last = started.plus(limit) <= node.now();
-            let signal = sign_of_life(node, &handle).await;
+            let signal = probe_guest(node, &handle).await;
             if signal.is_some() || is_last {
                 let boot_ms = node.now().since(started);
                 return BootProbe { signal, boot_ms, screenshot: capture(node, &handle).await };
@@ -60,7 +60,7 @@ fn process(node: &Node, key: &Key, guest: &BootTestGuest) -> Option<(Handle, Tim
     Some((handle_of(&runtime)?, runtime.started.unwrap_or(runtime.since)))
 }
 
-async fn sign_of_life(node: &Node, handle: &Handle) -> Option<BootSignal> {
+async fn probe_guest(node: &Node, handle: &Handle) -> Option<BootSignal> {
     let hypervisor = &node.config.hypervisor;
     if let Some(agent) = hypervisor.guest_agent()
         && let Ok(Ok(_)) = timeout(AGENT_TIMEOUT, agent.info(handle)).await

@@ -22,7 +22,7 @@ const DAMAGED_FILES_MAX: usize = 100;
 const PRUNE_RUNS_MAX: usize = 16;
 /// The most ids that fit in one transaction.
 const LISTED_MAX: usize = 50_000;
-/// A scan hands over its backups in lists of about this size.
+/// A scan reports its backups in lists of about this size.
 const FOUND_BYTES: usize = 64 << 10;
 
 struct JobRun<'a> {
@@ -188,11 +188,11 @@ impl JobRun<'_> {
                 Err(_) => self.result.damaged_backups.extend(Uuid::parse_str(&manifest.id).ok()),
             }
             if bytes >= FOUND_BYTES {
-                self.hand_over(std::mem::take(&mut found)).await?;
+                self.report_found(std::mem::take(&mut found)).await?;
                 bytes = 0;
             }
         }
-        self.hand_over(found).await?;
+        self.report_found(found).await?;
         self.wait_for_import().await;
         Ok(())
     }
@@ -211,7 +211,7 @@ impl JobRun<'_> {
         Ok(FoundBackup { name, labels, spec, data, definition })
     }
 
-    async fn hand_over(&self, found: Vec<FoundBackup>) -> Result<()> {
+    async fn report_found(&self, found: Vec<FoundBackup>) -> Result<()> {
         self.wait_for_import().await;
         let state = self.node.store.snapshot();
         commit(self.node, &state, self.key, report::section(&state, self.key, FOUND, &found)?).await

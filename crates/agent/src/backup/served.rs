@@ -67,7 +67,7 @@ pub(crate) async fn run(
     };
     match run_while(node, is_wanted, Box::pin(served.serve())).await {
         None => Ok(()),
-        // The lock keeps a guest from starting on top of a server that nobody would restart.
+        // The lock keeps a guest from starting on top of a server that would not be restarted.
         Some(Ok(_locks)) => {
             served.report(RestorePhase::Done, None).await?;
             driver(node)?.forget_server(volume.meta.uid).await

@@ -149,7 +149,7 @@ impl BlockSource for NbdClient {
 
     async fn allocated(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
         match self.export.contexts.get(BASE_ALLOCATION) {
-            // Only the zero flag says anything about the content: a hole need not read as zeros.
+            // Only the zero flag describes the content: a hole need not read as zeros.
             Some(id) => self.select_ranges(*id, range, |flags| flags & STATE_ZERO == 0).await,
             None => Ok(vec![range]),
         }

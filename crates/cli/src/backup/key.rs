@@ -75,7 +75,7 @@ pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
     }
 }
 
-/// Says nothing if the caller may not read the key.
+/// Prints nothing if the caller may not read the key.
 pub async fn warn_if_not_exported(session: &Session, name: &str) {
     if session.get(&NOUN, name).await.is_ok_and(|key| key.status.exported.is_none()) {
         output::note(format!(

@@ -30,7 +30,7 @@ const RUN: &str = "run";
 const VMS_MAX: usize = 256;
 const NETWORKS_MAX: usize = 64;
 const INTERVAL_MIN: Seconds = Seconds(60);
-/// How often a plan looks for changes of backups, which do not wake it.
+/// How often a plan checks for changes of backups, which do not wake it.
 const POLL_INTERVAL: Seconds = Seconds(60);
 
 impl Resource for DrPlan {

@@ -36,7 +36,7 @@ const COVERAGE: &str = "coverage";
 const RUN: &str = "run";
 const PARALLEL_MAX: u32 = 32;
 const QUOTA_MIN: Bytes = Bytes::mib(1);
-/// How often a policy looks for changes of labels and backups, which do not wake it.
+/// How often a policy checks for changes of labels and backups, which do not wake it.
 const POLL_INTERVAL: Seconds = Seconds(60);
 
 impl Resource for BackupPolicy {

@@ -145,7 +145,7 @@ pub(crate) fn resolve(
     }
     Err(Error::conflict(format!("repository \"{name}\" is not ready"))
         .at(field)
-        .hint(format!("`novacron repository show {name}` says why")))
+        .hint(format!("see the reason in `novacron repository show {name}`")))
 }
 
 /// Has a node open the repository after every change of its spec.

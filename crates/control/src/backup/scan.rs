@@ -22,7 +22,7 @@ const RANDOM_BITS: u128 = (1 << 62) - 1;
 /// Leaves space in a name of 63 characters for a suffix of 13.
 const STEM_MAX: usize = 50;
 
-/// Imports the list that the job's node has handed over, if there is one.
+/// Imports the list that the job's node has reported, if there is one.
 pub(super) fn import_found(
     state: &Snapshot,
     job_key: &str,

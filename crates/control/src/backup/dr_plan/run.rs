@@ -1,6 +1,6 @@
 //! Runs a DR plan's test or failover: one boot test per VM, in the plan's order.
 //!
-//! A VM that fails does not hold up the later ones, because a partial recovery beats none.
+//! A VM that fails does not block the later ones, so that as many as possible are recovered.
 
 use novacron_model::backup::boot_test::BootTestSpec;
 use novacron_model::backup::dr_plan::{

@@ -16,7 +16,7 @@ const RETRY_DELAYS: [Seconds; 2] = [Seconds(60), Seconds(600)];
 const BUSY_DELAY: Seconds = Seconds(2);
 
 impl PolicyPass<'_> {
-    /// Returns whether every VM has succeeded or failed for good.
+    /// Returns whether every VM has succeeded or failed its last attempt.
     pub(super) fn back_up(&mut self, run: &mut PolicyRun) -> Result<bool> {
         for position in 0..run.vms.len() {
             if let Some(result) = self.backup_result(&run.vms[position]) {
