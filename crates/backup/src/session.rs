@@ -61,8 +61,10 @@ impl Session {
         // A cancelled or failed write can still arrive, so the lease then stays until it expires.
         self.release_on_drop = false;
         let path = self.namespace.path(BACKUPS, id);
-        let created = self.namespace.storage().put_new(&path, object).await?;
-        self.release_on_drop = true;
+        let written = self.namespace.storage().put_new(&path, object).await;
+        // A refused write cannot, and its lease would keep prune from making space.
+        self.release_on_drop = matches!(written, Ok(_) | Err(Error::Full(_) | Error::Denied(_)));
+        let created = written?;
         let lease = self.check_lease().await;
         if created && lease == Err(Error::LeaseExpired) {
             self.namespace.delete_object(BACKUPS, id).await?;

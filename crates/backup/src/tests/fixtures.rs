@@ -79,6 +79,14 @@ impl Memory {
         self.fault.lock().unwrap().is_some_and(|(_, left)| left < 0)
     }
 
+    fn check_capacity(&self, path: &str, data: &[u8]) -> Result<()> {
+        let used: usize = self.objects().values().map(|(data, _)| data.len()).sum();
+        if self.capacity.lock().unwrap().is_some_and(|capacity| used + data.len() > capacity) {
+            return Err(Error::Full(path.into()));
+        }
+        Ok(())
+    }
+
     fn next_fault(&self) -> Option<Fault> {
         let mut state = self.fault.lock().unwrap();
         let (fault, left) = state.as_mut()?;
@@ -108,12 +116,8 @@ impl Storage for Memory {
     }
 
     async fn put(&self, path: &str, data: Bytes) -> Result<()> {
-        let capacity = *self.capacity.lock().unwrap();
+        self.check_capacity(path, &data)?;
         self.operate(|objects| {
-            let used: usize = objects.values().map(|(data, _)| data.len()).sum();
-            if capacity.is_some_and(|capacity| used + data.len() > capacity) {
-                return Err(Error::Full(path.into()));
-            }
             objects.insert(path.into(), (data, SystemTime::now()));
             Ok(())
         })
@@ -121,6 +125,7 @@ impl Storage for Memory {
     }
 
     async fn put_new(&self, path: &str, data: Bytes) -> Result<bool> {
+        self.check_capacity(path, &data)?;
         self.operate(|objects| {
             let new = !objects.contains_key(path);
             objects.entry(path.into()).or_insert((data, SystemTime::now()));

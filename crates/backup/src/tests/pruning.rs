@@ -129,3 +129,14 @@ async fn a_nearly_full_repository_is_repacked_over_several_runs() {
     }
     assert!(namespace.usage().await.unwrap() < 31 * CHUNK_SIZE);
 }
+
+#[tokio::test]
+async fn a_backup_that_did_not_fit_does_not_block_prune() {
+    let (storage, namespace) = empty().await;
+    back_up(&namespace, "a", &disk(&[1])).await;
+    let used = storage.objects().values().map(|(data, _)| data.len()).sum();
+    *storage.capacity.lock().unwrap() = Some(used);
+    assert!(matches!(submit(&namespace, request("b", &disk(&[1]))).await, Err(Error::Full(_))));
+    namespace.delete("a").await.unwrap();
+    assert_eq!(prune_twice(&namespace, false).await.deleted_packs, 1);
+}
