@@ -31,7 +31,7 @@ export function Banner() {
 
 function withoutKvm(nodes: Node[]): boolean {
   const drivers = nodes.flatMap((node) => node.status.report?.hypervisors ?? [])
-  return drivers.length > 0 && drivers.every((driver) => driver.accelerator !== 'kvm')
+  return drivers.length > 0 && drivers.every((driver) => driver.accelerator !== 'kvm' && driver.driver !== 'xen')
 }
 
 const TIMEOUT_MS = 1500

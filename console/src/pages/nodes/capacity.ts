@@ -53,7 +53,7 @@ export function capacityShortfall(node: Node, cpu: number, memory: number): stri
   return undefined
 }
 
-const ACCELERATOR_LABELS: Record<string, string> = { kvm: 'KVM', tcg: 'TCG', sim: 'simulation' }
+const ACCELERATOR_LABELS: Record<string, string> = { kvm: 'KVM', tcg: 'TCG', sim: 'simulation', pv: 'Xen PV', pvh: 'Xen PVH' }
 
 export function acceleratorOf(node: Node): string {
   const drivers = node.status.report?.hypervisors ?? []

@@ -13,5 +13,4 @@ pub mod presets;
 pub mod profiles;
 pub mod qemu_crash;
 pub mod rename;
-pub mod xen;
 pub mod yaml_limits;

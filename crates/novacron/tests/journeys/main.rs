@@ -21,3 +21,4 @@ mod release;
 mod storage;
 mod support;
 mod vsphere;
+mod xen;
