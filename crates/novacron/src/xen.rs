@@ -11,11 +11,7 @@ use novacron_model::compute::driver::Driver;
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::DataDir;
-use crate::drivers::HostDrivers;
-
-/// The checks that matter only to a node that runs QEMU guests.
-const QEMU_CHECKS: [&str; 8] =
-    ["QEMU", "TPM", "acceleration", "cgroups", "firmware", "memory", "sandbox", "test VM"];
+use crate::drivers::{HostDrivers, QEMU_CHECKS};
 
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]

@@ -40,6 +40,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("novacron-driver-docker", 4),
     ("novacron-driver-sim", 3),
     ("novacron-driver-xen", 3),
+    ("novacron-driver-hyperv", 3),
     ("novacron-leader", 4),
     ("novacron-sim", 4),
     ("novacron-cluster", 5),

@@ -10,6 +10,7 @@ use novacron_api::config::RemoteDisks;
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
 use novacron_cluster::{clock, identity};
 use novacron_driver::remote::{Endpoint, RemoteHypervisor};
+use novacron_driver_hyperv::HyperV;
 use novacron_driver_vsphere::Vsphere;
 use novacron_gateway::{Connector, Gateway, NodeLease, RemoteMetrics};
 use novacron_model::compute::driver::Driver;
@@ -28,6 +29,7 @@ fn connect(
 ) -> Result<Arc<dyn RemoteHypervisor>> {
     match kind {
         Driver::Vsphere => Ok(Arc::new(Vsphere::new(endpoint, tls)?)),
+        Driver::Hyperv => Ok(Arc::new(HyperV::new(endpoint, tls)?)),
         _ => Err(Error::unsupported(format!("this node has no {kind} driver"))),
     }
 }

@@ -10,6 +10,7 @@ mod backup;
 mod cluster;
 mod compute;
 mod containers;
+mod hyperv;
 mod identity;
 mod import;
 mod metrics;

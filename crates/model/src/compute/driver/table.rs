@@ -53,11 +53,14 @@ fn tested_against(driver: Driver) -> &'static str {
 
         Driver::Docker => "Debian 12's Docker 20.10 with cgroup v1",
 
-        Driver::Xen => "no Xen host yet",
+        Driver::Xen => "Debian 12's Xen 4.17 under emulation, with PV guests",
 
         Driver::Vsphere => "no vCenter or ESXi host yet",
 
-        Driver::Hyperv => "no Hyper-V host yet; the driver is experimental",
+        Driver::Hyperv => {
+            "recorded WinRM exchanges, and stand-in cmdlets in PowerShell 7. It is experimental \
+             and has not been run against a Hyper-V host"
+        }
     }
 }
 
