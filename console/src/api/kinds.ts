@@ -10,11 +10,12 @@ const PLURALS: Record<KindName, string> = {
   'backup-policy': 'backup-policies', 'boot-test': 'boot-tests', 'dr-plan': 'dr-plans',
   alert: 'alerts', 'alert-rule': 'alert-rules', 'alert-route': 'alert-routes', silence: 'silences', dashboard: 'dashboards',
   model: 'models',
+  hypervisor: 'hypervisors', 'discovered-vm': 'discovered-vms',
   'tiering-policy': 'tiering-policies',
   template: 'templates', 'scaling-group': 'scaling-groups',
   organization: 'organizations', role: 'roles', grant: 'grants', quota: 'quotas', provider: 'providers',
 }
-const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['address-pool', 'model', 'node', 'pool', 'profile', 'device-class', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'repository', 'tiering-policy', 'provider'])
+const CLUSTER_WIDE: ReadonlySet<KindName> = new Set(['address-pool', 'hypervisor', 'discovered-vm', 'model', 'node', 'pool', 'profile', 'device-class', 'project', 'token', 'user', 'organization', 'role', 'grant', 'quota', 'repository', 'tiering-policy', 'provider'])
 
 export const ALL_KINDS = Object.keys(PLURALS) as KindName[]
 

@@ -17,6 +17,7 @@ export type KindName =
   | 'repository' | 'backup' | 'backup-key' | 'backup-job' | 'backup-policy' | 'boot-test' | 'dr-plan'
   | 'alert' | 'alert-rule' | 'alert-route' | 'silence' | 'dashboard'
   | 'model'
+  | 'hypervisor' | 'discovered-vm'
   | 'tiering-policy'
   | 'template' | 'scaling-group'
   | 'organization' | 'role' | 'grant' | 'quota' | 'provider' | 'profile' | 'device-class'
@@ -77,6 +78,8 @@ export type Project = Obj<Sent<S['ProjectSpec']>>
 export type Model = Obj<Sent<S['ModelSpec']>, Sent<S['ModelStatus']>>
 export type Profile = Obj<Sent<S['ProfileSpec']>, Sent<S['ProfileStatus']>>
 export type DeviceClass = Obj<Sent<S['DeviceClassSpec']>, Sent<S['DeviceClassStatus']>>
+export type Hypervisor = Obj<Sent<S['HypervisorSpec']>, Sent<S['HypervisorStatus']>>
+export type DiscoveredVm = Obj<Sent<S['DiscoveredVmSpec']>, Sent<S['DiscoveredVmStatus']>>
 export type Pool = Obj<Sent<S['PoolSpec']>, Sent<S['PoolStatus']>>
 export type Node = Obj<Sent<S['NodeSpec']>, Sent<S['NodeStatus']>>
 export type NodePatch = S['NodePatch']
@@ -198,6 +201,8 @@ export interface Kinds {
   node: Node
   pool: Pool
   model: Model
+  hypervisor: Hypervisor
+  'discovered-vm': DiscoveredVm
   profile: Profile
   'device-class': DeviceClass
   project: Project

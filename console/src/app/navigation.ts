@@ -4,6 +4,7 @@ import {
   Bell, ChartLine,
   Globe, Shield,
   Split,
+  Cloud,
   Scaling, TrendingUp,
 } from 'lucide-react'
 
@@ -116,6 +117,7 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
     group(
       'Cluster',
       single(Server, { to: '/nodes', label: 'Nodes', key: 'n', system: true, keywords: 'hosts hypervisors drain maintenance fence metrics' }),
+      single(Cloud, { to: '/hypervisors', label: 'Hypervisors', system: true, keywords: 'vmware vsphere vcenter esxi hyper-v adopt' }),
       single(Boxes, { to: '/cluster', label: 'Quorum', system: true, keywords: 'high availability ha raft members voters upgrade' }),
       single(Scale, { to: '/placement', label: 'Scheduler', system: true, keywords: 'placement rebalance balance' }),
     ),

@@ -131,6 +131,8 @@ const routes = root.addChildren([
     systemPage('/nodes', lazyRouteComponent(() => import('../pages/nodes/NodesPage'), 'NodesPage')),
     systemPage('/nodes/$name', node),
     systemPage('/nodes/$name/$tab', node),
+    systemPage('/hypervisors', lazyRouteComponent(() => import('../pages/hypervisors/HypervisorsPage'), 'HypervisorsPage')),
+    systemPage('/hypervisors/$name', lazyRouteComponent(() => import('../pages/hypervisors/HypervisorPage'), 'HypervisorPage')),
     systemPage('/cluster', lazyRouteComponent(() => import('../pages/cluster/ClusterPage'), 'ClusterPage')),
     systemPage('/capacity', lazyRouteComponent(() => import('../pages/forecasts/CapacityPage'), 'CapacityPage')),
     systemPage('/models', lazyRouteComponent(() => import('../pages/forecasts/ModelsPage'), 'ModelsPage')),

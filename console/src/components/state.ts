@@ -16,6 +16,8 @@ const STYLES: Record<string, StateStyle> = {
   paused: { tone: 'warn', shape: 'pause' },
   pending: { tone: 'warn', shape: 'clock' },
   unknown: { tone: 'warn', shape: 'clock' },
+  connecting: { tone: 'busy', shape: 'spin' },
+  unreachable: { tone: 'bad', shape: 'alert' },
   healthy: { tone: 'ok', shape: 'dot' },
   unhealthy: { tone: 'bad', shape: 'alert' },
   degraded: { tone: 'warn', shape: 'alert' },
@@ -73,7 +75,7 @@ export function stateStyle(state: string): StateStyle {
 }
 
 /** The sort order of states: those that need attention come first. */
-const URGENCY = ['failed', 'pending', 'paused', 'deleting', 'stopping', 'starting', 'creating', 'running', 'stopped']
+const URGENCY = ['failed', 'unknown', 'pending', 'paused', 'deleting', 'stopping', 'starting', 'creating', 'running', 'stopped']
 
 export function urgency(state: string): number {
   const at = URGENCY.indexOf(state)

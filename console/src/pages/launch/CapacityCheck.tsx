@@ -8,7 +8,7 @@ import type { LaunchForm } from './draft'
 const NODES_NAMED = 4
 
 export function CapacityCheck({ form }: { form: LaunchForm }) {
-  const nodes = useList('node', '').data?.items
+  const nodes = useList('node', '').data?.items.filter((node) => !node.status.remote)
   const cpus = Number(form.cpus)
   const memory = parseQuantity(form.memory, 'memory')
   // Tenants see no nodes.

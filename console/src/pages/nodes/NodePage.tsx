@@ -1,5 +1,5 @@
 // The node page: allocation, metrics, hardware and logs.
-import { useParams } from '@tanstack/react-router'
+import { Link, useParams } from '@tanstack/react-router'
 import { lazy, Suspense } from 'react'
 import { useObject } from '../../api/queries'
 import type { Node } from '../../api/types'
@@ -31,14 +31,14 @@ export function NodePage() {
   return (
     <Page
       title={name} fill={FULL_HEIGHT_TABS.includes(tab)} extra={query.data && <StateMark state={query.data.status.state} />}
-      actions={query.data && <NodeActions node={query.data} />}
+      actions={query.data && !query.data.status.remote && <NodeActions node={query.data} />}
     >
       <Loaded query={query}>
         {(node) => (
           <>
             <Held node={node} />
             <Maintenance node={node} />
-            <Tabs label="Node" base={`/nodes/${name}`} tabs={TABS} current={tab} />
+            <Tabs label="Node" base={`/nodes/${name}`} tabs={node.status.remote ? TABS.slice(0, 2) : TABS} current={tab} />
             <Suspense fallback={<Skeleton />}>
               <Tab tab={tab} node={node} />
             </Suspense>
@@ -67,7 +67,7 @@ function Tab({ tab, node }: { tab: string; node: Node }) {
 }
 
 function Overview({ node }: { node: Node }) {
-  const { allocated, health, report } = node.status
+  const { allocated, health, report, remote } = node.status
   return (
     <div className="grid gap-4 lg:grid-cols-2">
       <MetricCharts path={`/v1/nodes/${node.meta.name}`} dashboard={`/p/default/dashboards/node?node=${node.meta.name}`} />
@@ -75,13 +75,19 @@ function Overview({ node }: { node: Node }) {
         <div className="space-y-4">
           <AllocationMeters nodes={[node]} />
           <p className="text-dim">
-            {count(allocated.vms, 'VM')}. CPU overcommit {node.spec.cpu_overcommit}, memory overcommit {node.spec.memory_overcommit}, {bytes(node.spec.memory_reserved)} reserved for the host.
+            {remote
+              ? `${count(allocated.vms, 'managed VM')}. The host’s other VMs are not counted.`
+              : `${count(allocated.vms, 'VM')}. CPU overcommit ${node.spec.cpu_overcommit}, memory overcommit ${node.spec.memory_overcommit}, ${bytes(node.spec.memory_reserved)} reserved for the host.`}
           </p>
         </div>
       </Panel>
       <Panel title="Details">
         <DetailList
-          details={[
+          details={remote ? [
+            ['Host name', remote.host.name],
+            ['Hypervisor', <Link key="hypervisor" to="/hypervisors/$name" params={{ name: remote.hypervisor }} className="link">{remote.hypervisor}</Link>],
+            ['CPU', remote.host.cpu_model],
+          ] : [
             ['Host name', report?.hostname ?? '–'],
             ['Version', report?.version ?? '–'],
             ['Agent started', report ? dateTime(report.started) : '–'],

@@ -9,8 +9,9 @@ export interface Capacity {
 }
 
 export function capacityOf(node: Node): Capacity {
-  const report = node.status.report
-  if (!report) return { cpu: 0, memory: 0 }
+  const { report, remote } = node.status
+  // A remote hypervisor applies its own overcommit rules.
+  if (!report) return { cpu: (remote?.host.cpus ?? 0) * 1000, memory: remote?.host.memory ?? 0 }
   return {
     cpu: Math.floor(report.cpus * 1000 * node.spec.cpu_overcommit),
     memory: Math.floor(Math.max(0, report.memory - node.spec.memory_reserved) * node.spec.memory_overcommit),
@@ -31,7 +32,10 @@ export function allocationOf(nodes: readonly Node[], resource: Resource): Alloca
   return {
     allocated: sum((node) => node.status.allocated[resource]),
     allocatable: sum((node) => capacityOf(node)[resource]),
-    physical: sum(({ status: { report } }) => (!report ? 0 : resource === 'cpu' ? report.cpus * 1000 : report.memory)),
+    physical: sum(({ status: { report, remote } }) => {
+      const host = report ?? remote?.host
+      return !host ? 0 : resource === 'cpu' ? host.cpus * 1000 : host.memory
+    }),
   }
 }
 
@@ -56,6 +60,7 @@ export function capacityShortfall(node: Node, cpu: number, memory: number): stri
 const ACCELERATOR_LABELS: Record<string, string> = { kvm: 'KVM', tcg: 'TCG', sim: 'simulation', pv: 'Xen PV', pvh: 'Xen PVH' }
 
 export function acceleratorOf(node: Node): string {
+  if (node.status.remote) return node.status.remote.driver
   const drivers = node.status.report?.hypervisors ?? []
   return drivers.map((driver) => ACCELERATOR_LABELS[driver.accelerator] ?? driver.accelerator).join(', ')
 }

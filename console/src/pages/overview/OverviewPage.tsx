@@ -42,7 +42,7 @@ export function OverviewPage() {
         {system && (
           <Panel title="Allocation">
             <Loaded query={nodes} rows={3}>
-              {(list) => <Capacity nodes={list.items} pools={pools.data?.items ?? []} />}
+              {(list) => <Capacity nodes={list.items.filter((node) => !node.status.remote)} pools={pools.data?.items ?? []} />}
             </Loaded>
           </Panel>
         )}

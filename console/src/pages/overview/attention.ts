@@ -41,7 +41,7 @@ function alertItems({ alerts = [], project }: AttentionInput): AttentionItem[] {
 function vmItems({ vms, project, now }: AttentionInput): AttentionItem[] {
   const unhealthy = vms.filter((vm) => {
     const { state, reason } = vm.status
-    if (state === 'failed') return true
+    if (state === 'failed' || state === 'unknown') return true
     // A pause requested by a user has no reason; one caused by a full disk does.
     if (state === 'paused') return reason !== undefined && vm.spec.run !== 'paused'
     return state === 'pending' && now - Date.parse(vm.meta.created) > PENDING_MS

@@ -31,6 +31,8 @@ export function refHref(ref: ObjectRef): string | undefined {
       return `${base}/scaling-groups/${ref.name}`
     case 'node':
       return `/nodes/${ref.name}`
+    case 'hypervisor':
+      return `/hypervisors/${ref.name}`
     case 'pool':
       return '/pools'
     default:

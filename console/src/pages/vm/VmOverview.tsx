@@ -13,6 +13,7 @@ import { taskMark, took } from '../tasks/parts'
 import { addressText, connectLines } from './connect'
 import { driverOf, imageOf } from './driver'
 import { Notes } from './Notes'
+import { RemoteDevices } from './RemoteDevices'
 
 export function VmOverview({ vm }: { vm: Vm }) {
   return (
@@ -22,8 +23,8 @@ export function VmOverview({ vm }: { vm: Vm }) {
         dashboard={`/p/${vm.meta.project ?? 'default'}/dashboards/vm?vm=${vm.meta.name}`}
       />
       <DetailsPanel vm={vm} />
-      <Connect vm={vm} />
-      <Disks vm={vm} />
+      {!vm.spec.remote && <Connect vm={vm} />}
+      {vm.spec.remote ? <RemoteDevices vm={vm} /> : <Disks vm={vm} />}
       <LastTasks vm={vm} />
       <Notes vm={vm} />
     </div>

@@ -17,7 +17,10 @@ const MODES = [
 
 export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const here = vm.status.placement?.node
-  const nodes = (useList('node', '').data?.items ?? []).map((node) => node.meta.name).filter((name) => name !== here)
+  // A VM stays on the local nodes, or on the hosts of its remote hypervisor, which applies its own limits.
+  const hypervisor = vm.spec.remote?.hypervisor ?? undefined
+  const peers = (useList('node', '').data?.items ?? []).filter((node) => node.status.remote?.hypervisor === hypervisor)
+  const nodes = peers.map((node) => node.meta.name).filter((name) => name !== here)
   const disks = new Set(vm.spec.disks.map((disk) => disk.volume))
   const used = (useList('volume', vm.meta.project ?? '').data?.items ?? []).filter((volume) => disks.has(volume.meta.name)).map((volume) => volume.spec.pool)
   const pools = (useList('pool', '').data?.items ?? []).filter((pool) => !pool.spec.shared).map((pool) => pool.meta.name)
@@ -28,7 +31,7 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const [deadline, setDeadline] = useState('')
   const [mode, setMode] = useState('auto')
   const [bandwidth, setBandwidth] = useState('')
-  const runs = ['running', 'paused'].includes(vm.status.state)
+  const runs = !hypervisor && ['running', 'paused'].includes(vm.status.state)
   const live = () => ({ max_downtime_ms: Number(downtime), mode, bandwidth: quantityField('bandwidth', bandwidth, 'bandwidth') })
   return (
     <FormDialog
@@ -39,7 +42,7 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
         <>
           <SelectField
             label="Target node" data-autofocus="" value={to} error={errorAt(problem, 'to')} onChange={(e) => setTo(e.target.value)}
-            hint={nodes.length === 0 ? 'There is no other node' : `Currently on ${here ?? 'no node'}. Local disks are migrated too`}
+            hint={nodes.length === 0 ? 'There is no other node' : `Currently on ${here ?? 'no node'}${hypervisor ? '' : '. Local disks are migrated too'}`}
             options={[{ value: '', label: 'Let the scheduler choose' }, ...nodes.map((name) => ({ value: name, label: name }))]}
           />
           {local && pools.length > 1 && (
@@ -49,10 +52,12 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
               options={[{ value: '', label: 'Same pool name' }, ...pools.map((name) => ({ value: name, label: name }))]}
             />
           )}
-          <TextField
-            label="Deadline" placeholder="such as 30m" value={deadline} error={errorAt(problem, 'deadline')}
-            onChange={(e) => setDeadline(e.target.value)} hint="The default is 10 minutes, plus time for local disks"
-          />
+          {!hypervisor && (
+            <TextField
+              label="Deadline" placeholder="such as 30m" value={deadline} error={errorAt(problem, 'deadline')}
+              onChange={(e) => setDeadline(e.target.value)} hint="The default is 10 minutes, plus time for local disks"
+            />
+          )}
           {runs && (
             <>
               <TextField

@@ -17,6 +17,7 @@ import { VM_COLUMNS, vmSignature, vmTexts } from './columns'
 import { VmBulk } from './VmBulk'
 
 const ImportVm = lazy(() => import('./ImportVm').then((module) => ({ default: module.ImportVm })))
+const CreateRemoteVm = lazy(() => import('../hypervisors/CreateRemoteVm').then((module) => ({ default: module.CreateRemoteVm })))
 const LaunchContainer = lazy(() => import('./LaunchContainer').then((module) => ({ default: module.LaunchContainer })))
 
 const STATES = ['running', 'stopped', 'paused', 'failed', 'pending']
@@ -27,6 +28,9 @@ export function VmsPage() {
   const query = useList('vm', project)
   const [importing, setImporting] = useState(false)
   const [launching, setLaunching] = useState(false)
+  const [creatingRemote, setCreatingRemote] = useState(false)
+  // Tenants cannot list hypervisors, so one of the project's VMs shows that there is one.
+  const remoteDriver = query.data?.items.find((vm) => vm.spec.remote)?.spec.driver
   const launch = (
     <Link to="/p/$project/launch" params={{ project }} className="btn btn-primary">
       Launch the first one
@@ -45,6 +49,11 @@ export function VmsPage() {
         keys={{ s: start }}
         actions={
           <>
+            {remoteDriver && (
+              <button type="button" className="btn" onClick={() => setCreatingRemote(true)}>
+                Create a remote VM …
+              </button>
+            )}
             <button type="button" className="btn" onClick={() => setLaunching(true)}>
               <Container size={14} aria-hidden="true" /> Run a container …
             </button>
@@ -65,6 +74,11 @@ export function VmsPage() {
         bulk={(vms, clear) => <VmBulk vms={vms} onDone={clear} />}
         empty={<Empty text="No VMs yet." action={launch} command={<CommandLine text="novacron launch micro hello" />} />}
       />
+      {creatingRemote && (
+        <Suspense>
+          <CreateRemoteVm project={project} driver={remoteDriver} onClose={() => setCreatingRemote(false)} />
+        </Suspense>
+      )}
       {launching && (
         <Suspense>
           <LaunchContainer project={project} onClose={() => setLaunching(false)} />

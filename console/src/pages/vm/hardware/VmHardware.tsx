@@ -1,6 +1,7 @@
 // The VM's hardware tab.
 import type { Vm } from '../../../api/types'
 import { supports } from '../driver'
+import { RemoteDevices } from '../RemoteDevices'
 import { Boot } from './Boot'
 import { Cdroms } from './Cdroms'
 import { Container } from './Container'
@@ -26,7 +27,7 @@ export function VmHardware({ vm }: { vm: Vm }) {
       {supports(vm, 'cdroms') && <Cdroms vm={vm} />}
       {supports(vm, 'host_devices') && <HostDevices vm={vm} />}
       {supports(vm, 'cdroms') && <Boot vm={vm} />}
-      <Restart vm={vm} />
+      {vm.spec.remote ? <RemoteDevices vm={vm} /> : <Restart vm={vm} />}
     </div>
   )
 }
