@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{Error, Options, Result, printable};
 
-const DISKS_MAX: usize = 64;
+pub(crate) const DISKS_MAX: usize = 64;
 const CDROMS_MAX: usize = 4;
 const NICS_MAX: usize = 8;
 const NOTES_BYTES_MAX: usize = 8192;

@@ -1,5 +1,6 @@
 //! Reads the devices of a libvirt domain.
 
+use crate::definition::DISKS_MAX;
 use crate::xml::Element;
 use crate::{Definition, Error, Result};
 
@@ -39,6 +40,10 @@ fn drive(slot: &str, disk: &Element, devices: &Element, vm: &mut Definition) -> 
         ("cdrom", medium) => vm.add_cdrom(slot, medium),
         ("floppy", _) => vm.dropped(slot, "floppy drives are not supported"),
         (_, None) => vm.dropped(slot, "a disk without a file, device or volume"),
+        // Each disk searches all devices for its controller.
+        (_, Some(_)) if vm.disks.len() >= DISKS_MAX => {
+            return Err(Error::new(format!("the VM has more than {DISKS_MAX} disks, the limit")));
+        }
         (_, Some(source)) => {
             if vm.disks.iter().any(|other| other.slot == slot) {
                 return Err(Error::new(format!(
