@@ -32,6 +32,8 @@ use xml::{Element, reference, tag};
 pub struct Vsphere {
     client: Client,
     feed: tokio::sync::Mutex<Option<Feed>>,
+    /// A feed that failed while the server was unreachable. It is closed once another is open.
+    abandoned: Mutex<Option<Feed>>,
     /// The IDs of the hosts that the feed has reported.
     hosts: Mutex<Vec<String>>,
 }
@@ -40,7 +42,12 @@ impl Vsphere {
     /// Does not connect yet.
     pub fn new(endpoint: Endpoint, tls: ClientConfig) -> Result<Self> {
         let client = Client::new(endpoint, tls)?;
-        Ok(Self { client, feed: tokio::sync::Mutex::default(), hosts: Mutex::default() })
+        Ok(Self {
+            client,
+            feed: tokio::sync::Mutex::default(),
+            abandoned: Mutex::default(),
+            hosts: Mutex::default(),
+        })
     }
 
     async fn next_changes(&self) -> Result<Changes> {
@@ -49,6 +56,10 @@ impl Vsphere {
             Some(feed) => feed,
             None => Feed::open(&self.client).await?,
         };
+        let abandoned = self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(abandoned) = abandoned {
+            abandoned.close(&self.client).await;
+        }
         let changes = feed.next(&self.client).await;
         match &changes {
             Ok(_) => {
@@ -56,7 +67,9 @@ impl Vsphere {
                 *current = Some(feed);
             }
             // Waiting for more timeouts would delay the report that the server is unreachable.
-            Err(error) if error.code == Code::Unavailable => {}
+            Err(error) if error.code == Code::Unavailable => {
+                *self.abandoned.lock().unwrap_or_else(PoisonError::into_inner) = Some(feed);
+            }
             Err(_) => feed.close(&self.client).await,
         }
         changes
