@@ -4,6 +4,7 @@
 //! replaced once its node lease has expired. Each of its transactions requires that the `gateway`
 //! section is unchanged, so a replaced gateway can no longer write.
 
+pub(crate) mod alerts;
 pub mod inventory;
 
 use novacron_model::cluster::node::NodeState;

@@ -54,6 +54,7 @@ pub const ALL: &[BuiltIn] = &[
     crate::network::balancer::alerts::ERROR_RATE,
     crate::network::balancer::alerts::FLOOD,
     crate::autoscaling::alerts::STUCK,
+    crate::compute::hypervisor::alerts::UNREACHABLE,
     BuiltIn {
         name: "anomaly",
         description: "A metric is outside its expected range.",

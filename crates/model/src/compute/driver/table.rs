@@ -55,7 +55,7 @@ fn tested_against(driver: Driver) -> &'static str {
 
         Driver::Xen => "Debian 12's Xen 4.17 under emulation, with PV guests",
 
-        Driver::Vsphere => "no vCenter or ESXi host yet",
+        Driver::Vsphere => "the simulator of govmomi 0.24, and no real vCenter server or ESXi host",
 
         Driver::Hyperv => {
             "recorded WinRM exchanges, and stand-in cmdlets in PowerShell 7. It is experimental \
