@@ -111,7 +111,10 @@ fn a_new_cluster_restores_a_debian_guest_from_minio() {
     start_load(old);
     back_up_changes(old, "loaded");
     old.run(&["stop", "web", "--timeout", "180s"]);
+    let started = Instant::now();
     old.run(&["start", "web"]);
+    wait_until(old, "true");
+    println!("the guest was up {:?} after a normal start", started.elapsed());
     start_load(old);
     back_up_changes(old, "rebooted");
     old.run(&["migrate", "web"]);
