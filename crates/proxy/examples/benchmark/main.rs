@@ -2,8 +2,8 @@
 //!
 //! It needs root, `haproxy`, `nginx`, `wrk`, `h2load`, and the path of `novacron` in
 //! `NOVACRON_BIN`. Everything runs in a network namespace of its own, which has only a loopback
-//! interface. The arguments select parts: `http1`, `http2`, `tcp`, `memory` and `floods`; all by
-//! default.
+//! interface. The arguments select parts: `http1`, `http2`, `tcp`, `memory`, `slow-floods` and
+//! `fast-floods`; all by default.
 
 mod floods;
 mod measure;
@@ -36,7 +36,8 @@ fn main() -> Result<()> {
         let name = format!("Memory per idle connection at {count}, bytes");
         compare(&[&name], 1, |kind| measure::idle_memory(&testbed.proxy(kind, 19_000)?, count))?;
     }
-    for flood in floods::ALL.iter().filter(|_| is_selected("floods")) {
+    let part_of = |name: &str| if name.starts_with("slow") { "slow-floods" } else { "fast-floods" };
+    for flood in floods::ALL.iter().filter(|flood| is_selected(part_of(flood.name))) {
         let name = format!("Legitimate requests that succeed under {}, %", flood.name);
         compare(&[&name], 1, |kind| {
             let _proxy = testbed.proxy(kind, floods::CONNECTION_LIMIT)?;
