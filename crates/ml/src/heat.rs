@@ -255,10 +255,11 @@ impl HeatModel {
         if missed(Method::Lru) < missed(Method::Lfu) { Method::Lru } else { Method::Lfu }
     }
 
-    /// The learned model, unless it has too little data or a baseline is better.
+    /// The learned model, unless it has too little data, or a baseline or chance is better.
     pub fn method(&self) -> Method {
+        let of_chance = 1.0 - SCORED_SHARE;
         match self.error(Method::Learned).zip(self.error(self.baseline())) {
-            Some((learned, baseline)) if learned <= baseline => Method::Learned,
+            Some((learned, baseline)) if learned <= baseline.min(of_chance) => Method::Learned,
             _ => self.baseline(),
         }
     }

@@ -38,8 +38,8 @@ fn main() -> Result<()> {
     if is_selected("prefetch-traces") {
         prefetch::on_traces(&traces::public(is_tuning)?);
     }
-    if is_selected("prefetch-boots") {
-        prefetch::on_boots(&traces::boots(is_tuning)?);
+    if !is_tuning && is_selected("prefetch-boots") {
+        prefetch::on_boots(&traces::boots()?);
     }
     Ok(())
 }

@@ -144,6 +144,6 @@ pub fn on_boots(boots: &[Vec<Request>]) {
         model.add_profile(recorder.profile());
     }
     println!("{HEADER}");
-    compare("boot, after earlier ones", last, 0, &mut model);
+    compare("boot, after an earlier one", last, 0, &mut model);
     compare("boot, without a profile", last, 0, &mut Prefetcher::default());
 }

@@ -37,27 +37,27 @@ pub fn on_traces(traces: &[Trace]) {
 
 pub fn on_seasons(is_tuning: bool) {
     println!("{HEADER}");
-    for (name, is_weekly) in [("daily", false), ("weekly", true)] {
-        let mut random = Random::new(if is_tuning { 1 } else { 1000 } + u64::from(is_weekly));
-        compare(name, &seasonal(&mut random, 400, 4 * 168, is_weekly), HOUR);
+    let loads = [("daily", 1, 10.0), ("weekly", 7, 70.0), ("weekly, light jobs", 7, 10.0)];
+    for (name, days, job) in loads {
+        let mut random = Random::new(if is_tuning { 0 } else { 1000 } + days as u64);
+        compare(name, &seasonal(&mut random, 400, 4 * 168, (days, job)), HOUR);
     }
 }
 
 /// Equal numbers of steady volumes, volumes that are busy for nine hours, volumes with a job of two
-/// to four hours, and volumes with random bursts. In a weekly load, the nine hours recur on five
-/// days and the job on one.
-fn seasonal(random: &mut Random, volumes: usize, steps: usize, is_weekly: bool) -> Load {
+/// to four hours, and volumes with random bursts. In a period of `days`, the nine hours recur on up
+/// to five days and the job on one, at `job` times the volume's level.
+fn seasonal(random: &mut Random, volumes: usize, steps: usize, (days, job): (usize, f64)) -> Load {
     let mut load = vec![Vec::new(); steps];
     for volume in 0..volumes {
         let level = 1000.0 * random.normal().exp();
         let (start, job_hours) = (random.index(168), 2 + random.index(3));
         for (step, counts) in load.iter_mut().enumerate() {
-            let (hour, day) = ((step + start) % 24, (step + start) / 24 % 7);
+            let (hour, day) = ((step + start) % 24, (step + start) / 24 % days);
             let factor = match volume % 4 {
                 0 => 0.5,
-                1 if hour < 9 && (!is_weekly || day < 5) => 2.0,
-                2 if hour < job_hours && !is_weekly => 10.0,
-                2 if hour < job_hours && day == 0 => 70.0,
+                1 if hour < 9 && day < 5 => 2.0,
+                2 if hour < job_hours && day == 0 => job,
                 3 if random.chance(0.03) => 3.0,
                 _ => 0.02,
             };
@@ -161,7 +161,7 @@ pub fn cost() {
     println!("| volumes | learning from {HISTORY} steps | planning | moves |\n|---|---|---|---|");
     for count in [1000, 10_000] {
         let mut random = Random::new(7);
-        let load = seasonal(&mut random, count, HISTORY, true);
+        let load = seasonal(&mut random, count, HISTORY, (7, 70.0));
         let start = Instant::now();
         let mut model = HeatModel::new(count, HOUR);
         for counts in &load {
