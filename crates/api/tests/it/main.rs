@@ -26,6 +26,7 @@ mod rate_limits;
 mod resource_metrics;
 mod sign_in;
 mod tenants;
+mod tiering;
 mod tls;
 mod usage;
 mod users;
