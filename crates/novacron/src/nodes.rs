@@ -30,7 +30,7 @@ pub async fn start_agent(
 ) -> Result<AgentHandle> {
     let mut host = host_facts(Hardware::probe());
     let drivers = if config.xen.enabled {
-        crate::xen::open(&config.xen, data, &mut host).await?
+        crate::xen::open(data, &mut host).await?
     } else {
         crate::drivers::open(config, data, &mut host.remarks).await?
     };

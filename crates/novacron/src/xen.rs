@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow};
 use novacron_agent::HostFacts;
 use novacron_driver::MissingDriver;
 use novacron_driver_qemu::doctor::{Finding, Verdict};
-use novacron_driver_xen::{GuestType, XenHypervisor};
+use novacron_driver_xen::XenHypervisor;
 use novacron_model::compute::driver::Driver;
 use serde::{Deserialize, Serialize};
 
@@ -17,17 +17,12 @@ use crate::drivers::{HostDrivers, QEMU_CHECKS};
 #[serde(deny_unknown_fields, default)]
 pub struct Settings {
     pub enabled: bool,
-    pub guest_type: GuestType,
 }
 
 /// Opens the Xen driver, and gives the node the capacity of the Xen host instead of that of dom0.
 /// The guests of other drivers would run in dom0, so the node has none.
-pub async fn open(
-    settings: &Settings,
-    data: &DataDir,
-    host: &mut HostFacts,
-) -> Result<HostDrivers> {
-    let opened = XenHypervisor::new(data.path(), settings.guest_type).await;
+pub async fn open(data: &DataDir, host: &mut HostFacts) -> Result<HostDrivers> {
+    let opened = XenHypervisor::new(data.path()).await;
     let xen = opened.map_err(|error| anyhow!(error.with_hint()))?;
     (host.cpus, host.memory) = xen.capacity();
     host.cells.clear();
@@ -41,8 +36,7 @@ pub async fn update_findings(settings: &Settings, findings: &mut Vec<Finding>) {
         return;
     }
     findings.retain(|finding| !QEMU_CHECKS.contains(&finding.what));
-    let (verdict, sentence, todo) = match novacron_driver_xen::check_host(settings.guest_type).await
-    {
+    let (verdict, sentence, todo) = match novacron_driver_xen::check_host().await {
         Ok(version) => (Verdict::Ok, format!("this host is the dom0 of Xen {version}"), None),
         Err(error) => (Verdict::Fail, error.message, error.hint),
     };

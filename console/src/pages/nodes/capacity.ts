@@ -57,7 +57,7 @@ export function capacityShortfall(node: Node, cpu: number, memory: number): stri
   return undefined
 }
 
-const ACCELERATOR_LABELS: Record<string, string> = { kvm: 'KVM', tcg: 'TCG', sim: 'simulation', pv: 'Xen PV', pvh: 'Xen PVH' }
+const ACCELERATOR_LABELS: Record<string, string> = { kvm: 'KVM', tcg: 'TCG', sim: 'simulation', pv: 'Xen PV' }
 
 export function acceleratorOf(node: Node): string {
   if (node.status.remote) return node.status.remote.driver

@@ -18,38 +18,13 @@ const GROWTH_FACTOR: u32 = 4;
 const MAX_HOTPLUG_CPUS: u32 = 32;
 /// `xvda` to `xvdz`.
 const MAX_DISKS: usize = 26;
-
-/// The virtualization mode of the guests.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum GuestType {
-    #[default]
-    Pv,
-    Pvh,
-}
-
-impl GuestType {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Pv => "pv",
-            Self::Pvh => "pvh",
-        }
-    }
-
-    /// GRUB as a Xen guest. Unlike `pygrub`, it reads the guest's file systems outside dom0.
-    fn boot_loader(self) -> &'static Path {
-        Path::new(match self {
-            Self::Pv => "/usr/lib/grub-xen/grub-x86_64-xen.bin",
-            Self::Pvh => "/usr/lib/grub-xen/grub-i386-xen_pvh.bin",
-        })
-    }
-}
+/// GRUB as a Xen guest. Unlike `pygrub`, it reads the guest's file systems outside dom0.
+const BOOT_LOADER: &str = "/usr/lib/grub-xen/grub-x86_64-xen.bin";
 
 /// Everything that is needed to create a guest's domain again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DomainConfig {
     pub uid: Uuid,
-    pub guest_type: GuestType,
     pub cpus: u32,
     pub max_cpus: u32,
     pub memory_mib: u64,
@@ -64,14 +39,14 @@ pub struct DomainConfig {
 }
 
 impl DomainConfig {
-    pub fn new(machine: &Machine, guest_type: GuestType, host: &HostInfo) -> Result<Self> {
+    pub fn new(machine: &Machine, host: &HostInfo) -> Result<Self> {
         let (kernel, initrd, cmdline) = match &machine.boot {
             // The last console becomes `/dev/console`.
             Boot::Kernel { kernel, initrd, cmdline } => {
                 (kernel.clone(), initrd.clone(), Some(with_console(cmdline)))
             }
-            Boot::Firmware if guest_type.boot_loader().exists() => {
-                (guest_type.boot_loader().to_owned(), None, None)
+            Boot::Firmware if Path::new(BOOT_LOADER).exists() => {
+                (PathBuf::from(BOOT_LOADER), None, None)
             }
             Boot::Firmware => {
                 return Err(Error::unsupported("Xen cannot boot from a disk without GRUB for Xen")
@@ -88,14 +63,9 @@ impl DomainConfig {
         let is_capped = matches!(host.scheduler.as_str(), "credit" | "credit2");
         let grown_cpus = machine.cpus.saturating_mul(if is_capped { GROWTH_FACTOR } else { 1 });
         let memory_mib = machine.memory.0.div_ceil(Bytes::MIB);
-        let grown_memory = match guest_type {
-            GuestType::Pv => memory_mib * u64::from(GROWTH_FACTOR),
-            // Xen kills a PVH guest that touches its reserve before its balloon driver has started.
-            GuestType::Pvh => memory_mib,
-        };
+        let grown_memory = memory_mib * u64::from(GROWTH_FACTOR);
         Ok(Self {
             uid: machine.uid,
-            guest_type,
             cpus: machine.cpus,
             max_cpus: grown_cpus.min(MAX_HOTPLUG_CPUS).max(machine.cpus),
             memory_mib,
@@ -115,7 +85,7 @@ impl DomainConfig {
         let mut lines = vec![
             format!("name = \"novacron-{}\"", self.uid),
             format!("uuid = \"{}\"", self.uid),
-            format!("type = \"{}\"", self.guest_type.as_str()),
+            "type = \"pv\"".to_owned(),
             format!("vcpus = {}", self.cpus),
             format!("maxvcpus = {}", self.max_cpus),
             format!("memory = {}", self.memory_mib),
@@ -166,7 +136,6 @@ mod tests {
     fn config(cmdline: &str) -> DomainConfig {
         DomainConfig {
             uid: Uuid::nil(),
-            guest_type: GuestType::Pv,
             cpus: 2,
             max_cpus: 8,
             memory_mib: 256,

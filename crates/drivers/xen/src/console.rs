@@ -46,8 +46,10 @@ impl Console {
     pub fn attach(&mut self, tty: &Path, dir: RunDir) -> Result<()> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).custom_flags(libc::O_NOCTTY | libc::O_NONBLOCK);
-        let terminal = options.open(tty).and_then(AsyncFd::new);
-        let terminal = terminal.map_err(|error| io_error("open", tty, &error))?;
+        let file = options.open(tty).map_err(|error| io_error("open", tty, &error))?;
+        // SAFETY: the `AsyncFd` owns the file, so its descriptor stays open and unchanged.
+        let terminal = unsafe { AsyncFd::register(file) };
+        let terminal = terminal.map_err(|error| io_error("watch", tty, &error.into()))?;
         let (output, input) = (self.output.clone(), Arc::clone(&self.pending_input));
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move {

@@ -14,7 +14,6 @@ use novacron_model::{Error, Result};
 use tokio::sync::broadcast;
 use uuid::Uuid;
 
-use crate::config::GuestType;
 use crate::console::Console;
 use crate::disk;
 use crate::network::Networks;
@@ -137,10 +136,6 @@ impl Guest {
         let (uid, dir) = (self.uid, self.dir.clone());
         let run = self.run_mut()?;
         run.record.is_complete = false;
-        if run.record.config.guest_type == GuestType::Pvh {
-            // A PVH guest that has shrunk cannot boot with less than its maximum.
-            run.record.config.max_memory_mib = run.record.config.memory_mib;
-        }
         dir.save(&run.record)?;
         destroy_domain(uid).await?;
         let (config, path) = (&run.record.config, dir.config_path());

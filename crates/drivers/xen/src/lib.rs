@@ -1,4 +1,4 @@
-//! The Xen driver: runs PV and PVH guests through `xl`, from a daemon in dom0.
+//! The Xen driver: runs paravirtualized (PV) guests through `xl`, from a daemon in dom0.
 //!
 //! * `host`, `guest`: the guests, their life cycle, and the loop that watches their domains.
 //! * `config`, `disk`, `network`: the configuration and the devices of a domain.
@@ -31,19 +31,17 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
 use config::DomainConfig;
-pub use config::GuestType;
 use guest::Run;
 use host::Host;
 use run_dir::Record;
 use xl::{DomainState, HostInfo};
 
-/// Xen's limit for a PVH guest.
-const MAX_CPUS: u32 = 128;
+/// The most vCPUs of a PV guest that the Xen project supports.
+const MAX_CPUS: u32 = 512;
 
 pub struct XenHypervisor {
     host: Arc<Host>,
     info: HostInfo,
-    guest_type: GuestType,
     guest_memory: Bytes,
     capabilities: Capabilities,
     /// Stops the loop that watches the domains.
@@ -52,16 +50,16 @@ pub struct XenHypervisor {
 
 impl XenHypervisor {
     /// Adopts the guests in this data directory. Fails outside dom0.
-    pub async fn new(data_dir: &Path, guest_type: GuestType) -> Result<Self> {
-        let (info, dom0_memory) = probe(guest_type).await?;
+    pub async fn new(data_dir: &Path) -> Result<Self> {
+        let (info, dom0_memory) = probe().await?;
         let host = Arc::new(Host::load(data_dir)?);
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&host).watch()));
         let capabilities = Capabilities {
             driver: Driver::Xen.as_str(),
             version: info.version.clone(),
-            accelerator: guest_type.as_str().to_owned(),
-            reason: format!("xen.guest_type is \"{}\"", guest_type.as_str()),
+            accelerator: "pv".to_owned(),
+            reason: "guests are paravirtualized".to_owned(),
             max_cpus: MAX_CPUS,
             optional: vec!["control", "serial", "live_resize", "figures", "bridges"],
             lacks: vec!["uefi", "uefi_secure", "tpm"],
@@ -69,7 +67,7 @@ impl XenHypervisor {
             machine_types: Vec::new(),
         };
         let guest_memory = Bytes(info.memory.0.saturating_sub(dom0_memory.0));
-        Ok(Self { host, info, guest_type, guest_memory, capabilities, _stop: stop.drop_guard() })
+        Ok(Self { host, info, guest_memory, capabilities, _stop: stop.drop_guard() })
     }
 
     /// The CPUs and the memory that guests can use. The kernel of dom0 knows only its own.
@@ -78,23 +76,19 @@ impl XenHypervisor {
     }
 }
 
-/// Checks that guests of this type can run here, and returns Xen's version.
-pub async fn check_host(guest_type: GuestType) -> Result<String> {
-    probe(guest_type).await.map(|(info, _)| info.version)
+/// Checks that guests can run here, and returns Xen's version.
+pub async fn check_host() -> Result<String> {
+    probe().await.map(|(info, _)| info.version)
 }
 
 /// Returns the facts of the host and the memory of dom0.
-async fn probe(guest_type: GuestType) -> Result<(HostInfo, Bytes)> {
+async fn probe() -> Result<(HostInfo, Bytes)> {
     let role = std::fs::read_to_string("/proc/xen/capabilities").unwrap_or_default();
     if !role.contains("control_d") {
         return Err(Error::unsupported("this host is not the dom0 of a Xen hypervisor")
             .hint("boot it under Xen, or set xen.enabled to false; see docs/xen.md"));
     }
     let info = xl::info().await.map_err(|error| error.hint("run the server as root"))?;
-    if guest_type == GuestType::Pvh && !info.has_hvm {
-        return Err(Error::unsupported("PVH guests need a CPU with virtualization extensions")
-            .hint("enable them in the host's firmware, or set xen.guest_type to \"pv\""));
-    }
     let dom0 = xl::domains().await?.into_iter().find(|domain| domain.id == 0);
     Ok((info, dom0.map_or(Bytes(0), |domain| domain.memory)))
 }
@@ -118,7 +112,7 @@ impl Hypervisor for XenHypervisor {
             ))
             .hint(format!("this node did not start it; `xl shutdown {id}` stops it")));
         }
-        let config = DomainConfig::new(machine, self.guest_type, &self.info)?;
+        let config = DomainConfig::new(machine, &self.info)?;
         self.host.networks.check(&config.nics).await?;
         let run_id = Uuid::now_v7().to_string();
         let handle = Handle {

@@ -23,8 +23,6 @@ pub struct HostInfo {
     pub cpus: u32,
     pub memory: Bytes,
     pub scheduler: String,
-    /// The CPU has the virtualization extensions that PVH needs.
-    pub has_hvm: bool,
 }
 
 /// A line of `xl list -v`.
@@ -159,7 +157,6 @@ fn parse_info(text: &str) -> Option<HostInfo> {
         cpus: value("nr_cpus")?.parse().ok()?,
         memory: Bytes::mib(value("total_memory")?.parse().ok()?),
         scheduler: value("xen_scheduler")?.to_owned(),
-        has_hvm: value("virt_caps")?.split_whitespace().any(|it| it == "hvm"),
     })
 }
 
@@ -255,7 +252,7 @@ mod tests {
         let text = "nr_cpus    : 8\nvirt_caps  : pv hvm_directio\ntotal_memory  : 3071\n\
             xen_version : 4.17.7\nxen_scheduler : credit2\nxen_commandline : dom0_mem=1G,max:1G\n";
         let info = parse_info(text).unwrap();
-        assert_eq!((info.cpus, info.memory, info.has_hvm), (8, Bytes::mib(3071), false));
+        assert_eq!((info.cpus, info.memory), (8, Bytes::mib(3071)));
         assert_eq!(parse_info(""), None);
     }
 

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use futures::FutureExt;
 use novacron_driver::contract::{self, Fixture, cleanup, observe, start, wait_for_serial};
 use novacron_driver::{Boot, Drive, Handle, Hypervisor, Machine, Phase};
-use novacron_driver_xen::{GuestType, XenHypervisor};
+use novacron_driver_xen::XenHypervisor;
 use novacron_lab::{RootFs, TestHost, TestHostConfig};
 use novacron_model::Bytes;
 use novacron_model::compute::vm::{DiskBus, Firmware, Preset};
@@ -40,7 +40,7 @@ fn shell(script: &str) -> String {
 #[async_trait]
 impl Fixture for Dom0 {
     async fn driver(&self) -> Box<dyn Hypervisor> {
-        Box::new(XenHypervisor::new(self.dir.path(), GuestType::Pv).await.unwrap())
+        Box::new(XenHypervisor::new(self.dir.path()).await.unwrap())
     }
 
     fn machine(&self) -> Machine {

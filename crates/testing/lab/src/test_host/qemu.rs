@@ -95,7 +95,9 @@ fn command(config: &TestHostConfig) -> Result<Command> {
     let mut qemu = Command::new("qemu-system-x86_64");
     qemu.args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none"]);
     // The `max` CPU emulates AMD-V, so `kvm_amd` works whatever the real CPU is.
-    qemu.args(["-machine", "q35", "-accel", "tcg", "-cpu", "max"]);
+    // On that CPU, programs in Xen's dom0 crash at random while a guest runs.
+    let cpu = if config.xen.is_some() { "qemu64,-svm" } else { "max" };
+    qemu.args(["-machine", "q35", "-accel", "tcg", "-cpu", cpu]);
     qemu.args(["-smp", &config.cpus.to_string(), "-m", &config.memory_mib.to_string()]);
     if let Some(xen) = &config.xen {
         let xen = xen.canonicalize()?;
