@@ -34,7 +34,12 @@ pub async fn start_agent(
     } else {
         crate::drivers::open(config, data, &mut host.remarks).await?
     };
-    let network = crate::network::driver(config, data, drivers.guest_user, &mut host.remarks);
+    // These remarks are about QEMU's user networks.
+    let mut remarks = Vec::new();
+    let network = crate::network::driver(config, data, drivers.guest_user, &mut remarks);
+    if drivers.qemu.is_enabled() {
+        host.remarks.extend(remarks);
+    }
     let AgentDeps { node, neighbours, lessor, secrets } = deps;
     let limits = Limits { virtual_size: config.images.max_virtual_size, ..Limits::default() };
     let pools = HostPools::new(data.path(), QemuImg::new("qemu-img"), limits)

@@ -5,6 +5,7 @@ use novacron_model::backup::restore::{
     BackupAttachRequest, BackupRestoreRequest, RestoreMode, RestorePhase, VolumeRestore,
 };
 use novacron_model::backup::{BackupData, BackupDisk};
+use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::Run;
 use novacron_model::request::DraftMeta;
 use novacron_model::storage::pool;
@@ -217,6 +218,7 @@ fn restore_in_place(
     let (state, project, backup) = (request.state, request.project_ref()?, source.backup);
     let name = source.body.name.as_ref().unwrap_or(&backup.spec.vm);
     let target = object::expect::<Vm>(state, Some(project.uid), name.as_str())?;
+    target.spec.driver.require(Capability::Backups)?;
     vm::check_not_deleting_or_migrating(&target)?;
     if !vm::is_stopped(&target) {
         return Err(Error::conflict(format!("VM \"{name}\" is not stopped")).hint("stop it first"));

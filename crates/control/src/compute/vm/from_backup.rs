@@ -5,7 +5,7 @@
 
 use novacron_model::backup::restore::BackupRestoreRequest;
 use novacron_model::backup::{DEFINITION, VmDefinition};
-use novacron_model::compute::driver::Driver;
+use novacron_model::compute::driver::{Capability, Driver};
 use novacron_model::compute::vm::{Disk, Ha, VmNodeSelector, VmSpec, VmStatus};
 use novacron_model::request::DraftMeta;
 use novacron_model::task::{Action, LogLine};
@@ -36,6 +36,8 @@ pub(crate) fn create_from_backup(
         .ok_or_else(|| {
             Error::internal(format!("backup \"{}\" has no definition", backup.name()))
         })?;
+    spec.driver.require(Capability::Backups)?;
+    spec.container = None;
     boot_test::adapt_definition(source.body.purpose, backup.name(), &mut spec, &mut labels);
     let name = source.body.name.as_ref().unwrap_or(&backup.spec.vm);
     let draft = DraftMeta { name: name.to_string(), labels, ..DraftMeta::default() };
