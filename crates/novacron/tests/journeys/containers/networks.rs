@@ -1,6 +1,7 @@
-//! Containers on managed networks.
+//! Containers on managed networks, and in a scaling group behind a load balancer.
 
 use super::fixture::{Fixture, for_each_engine};
+use crate::support::daemon::state_of;
 
 for_each_engine! {
     a_managed_network_is_ready_before_the_program_starts
@@ -16,4 +17,24 @@ fn a_managed_network_is_ready_before_the_program_starts(lab: &mut Fixture) {
     lab.daemon.wait_for_serial("client", "server\n", 1);
     lab.run("restart server");
     lab.wait_for_page(8080, "server");
+}
+
+#[test]
+fn a_scaling_group_of_containers_serves_a_load_balancer() {
+    let lab = Fixture::start("containerd");
+    lab.import_web_server();
+    lab.launch("web seed");
+    lab.run("template create web --from seed");
+    lab.run("lb create front --listen http:8080 --target-label app=web --target-port 80");
+    lab.run("scaling-group create pool --template web --lb front --min 2 --max 2");
+    let members = lab.daemon.until(&["list"], "two running members", |list| {
+        let items = list.as_array().unwrap();
+        items.iter().filter(|vm| state_of(vm) == "running").count() == 3
+    });
+    for vm in members.as_array().unwrap() {
+        match vm["meta"]["name"].as_str().unwrap() {
+            "seed" => {}
+            name => lab.wait_for_page(8080, name),
+        }
+    }
 }
