@@ -53,15 +53,18 @@ async fn copy(
     let selector = &job.spec.selector;
     let is_selected = |manifest: &Manifest| {
         let labels = Metadata::of(manifest).map(|metadata| metadata.labels).unwrap_or_default();
-        selector.iter().all(|(key, value)| labels.get(key) == Some(value))
+        !super::archive::is_archive(manifest)
+            && selector.iter().all(|(key, value)| labels.get(key) == Some(value))
     };
-    let mut only: Option<Vec<String>> = None;
-    if !selector.is_empty() {
-        let backups = source.list().await.map_err(engine_error)?.backups;
-        only = Some(backups.into_iter().filter(is_selected).map(|it| it.id).collect());
+    let listing = source.list().await.map_err(engine_error)?;
+    let selected = listing.backups.into_iter().filter(is_selected);
+    let mut only: Vec<String> = selected.map(|manifest| manifest.id).collect();
+    if selector.is_empty() {
+        // These are reported as not copied.
+        only.extend(listing.damaged);
     }
     let transfer = transfer(job.spec.bandwidth);
     let measure = || (transfer.progress.done(), transfer.progress.total());
-    let work = source.sync_to(target, only.as_deref(), &transfer);
+    let work = source.sync_to(target, Some(only.as_slice()), &transfer);
     with_progress(node, (job.meta.uid, step::SYNC), measure, work).await.map_err(engine_error)
 }

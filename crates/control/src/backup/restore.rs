@@ -70,7 +70,12 @@ pub fn attach(
     // The pool of the VM's own disks is one that its node can use, also after a failover.
     let first = target.spec.disks.first().and_then(|disk| disk.volume.as_ref());
     let first = first.map(|name| object::get::<Volume>(request.state, scope, name.as_str()));
-    let pool = first.transpose()?.flatten().map(|volume| volume.spec.pool);
+    let mut pool = first.transpose()?.flatten().map(|volume| volume.spec.pool);
+    let found = pool.as_ref().map(|name| object::get::<Pool>(request.state, None, name.as_str()));
+    if found.transpose()?.flatten().is_some_and(|found| found.spec.kind.is_block()) {
+        // The view is a qcow2 file.
+        pool = Some(Name::new(pool::DEFAULT)?);
+    }
     let options = BackupRestoreRequest { pool, ..BackupRestoreRequest::default() };
     let source = RestoreSource { backup, data, body: &options, mode: RestoreMode::ReadOnly };
     let no_disks = || Error::conflict(format!("backup \"{}\" has no disks", backup.name()));
