@@ -304,6 +304,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/tiering-plan": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Shows the use of each tier and the next moves of each tiering policy.
+         * @description Nothing is moved or stored.
+         */
+        get: operations["get_tiering_plan"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/device-classes": {
         parameters: {
             query?: never;
@@ -344,6 +364,64 @@ export interface paths {
          * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_device_class"];
+        trace?: never;
+    };
+    "/v1/discovered-vms": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists discovered vms. */
+        get: operations["list_discovered_vms"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/discovered-vms/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one discovered VM. */
+        get: operations["get_discovered_vm"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/discovered-vms/{name}/export": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /**
+         * Exports a discovered VM's definition, or one of its disks.
+         * @description For a disk, the VM must be powered off and have no snapshots. It is not changed.
+         */
+        get: operations["export_discovered_vm"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/events": {
@@ -664,6 +742,86 @@ export interface paths {
         get: operations["verify_tasks_history"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/hypervisors": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists hypervisors. */
+        get: operations["list_hypervisors"];
+        put?: never;
+        /** Creates a hypervisor. */
+        post: operations["create_hypervisor"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/hypervisors/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one hypervisor. */
+        get: operations["get_hypervisor"];
+        put?: never;
+        post?: never;
+        /** Deletes a hypervisor. */
+        delete: operations["delete_hypervisor"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a hypervisor.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_hypervisor"];
+        trace?: never;
+    };
+    "/v1/hypervisors/{name}/adopt": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Starts to manage a discovered VM, without changing it. */
+        post: operations["adopt_hypervisor"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/hypervisors/{name}/release": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Stops managing a VM, and leaves it on the hypervisor as it is. */
+        post: operations["release_hypervisor"];
         delete?: never;
         options?: never;
         head?: never;
@@ -3450,6 +3608,26 @@ export interface paths {
         patch: operations["patch_volume"];
         trace?: never;
     };
+    "/v1/projects/{project}/volumes/{name}/archive": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Moves the data of an unused volume to a backup repository. */
+        post: operations["archive_volume"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/volumes/{name}/export": {
         parameters: {
             query?: never;
@@ -3467,6 +3645,66 @@ export interface paths {
         get: operations["export_volume"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/volumes/{name}/heat": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows a volume's past and predicted I/O. */
+        get: operations["get_volume_heat"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/volumes/{name}/move": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Moves the volume to another pool, also while its VM runs. */
+        post: operations["move_volume"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/volumes/{name}/recall": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Moves an archived volume back to its pool. */
+        post: operations["recall_volume"];
         delete?: never;
         options?: never;
         head?: never;
@@ -3826,6 +4064,48 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/tiering-policies": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists tiering policies. */
+        get: operations["list_tiering_policies"];
+        put?: never;
+        /** Creates a tiering policy. */
+        post: operations["create_tiering_policy"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tiering-policies/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one tiering policy. */
+        get: operations["get_tiering_policy"];
+        put?: never;
+        post?: never;
+        /** Deletes a tiering policy. */
+        delete: operations["delete_tiering_policy"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a tiering policy.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_tiering_policy"];
+        trace?: never;
+    };
     "/v1/tokens": {
         parameters: {
             query?: never;
@@ -4059,7 +4339,7 @@ export interface components {
             second_factor?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "run" | "test" | "failover";
+        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "run" | "test" | "failover" | "move" | "archive" | "recall";
         AddressPool: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["AddressPoolSpec"];
@@ -4110,6 +4390,14 @@ export interface components {
             first: string;
             /** @example 192.0.2.50 */
             last: string;
+        };
+        /** @description Body of `adopt`. */
+        AdoptRequest: {
+            name?: components["schemas"]["Name"] | null;
+            /** @description The project that gets the VM. */
+            project: components["schemas"]["ProjectName"];
+            /** @description The VM's name or ID on the hypervisor. */
+            vm: string;
         };
         Alert: {
             meta: components["schemas"]["Meta"];
@@ -4393,6 +4681,27 @@ export interface components {
             /** @description Newest first. */
             items: components["schemas"]["Anomaly"][];
         };
+        /** @enum {string} */
+        ArchivePhase: "uploading" | "archived" | "recalling" | "discarding";
+        ArchiveProgress: {
+            error?: components["schemas"]["Error"] | null;
+            /** Format: uuid */
+            id: string;
+            step: components["schemas"]["ArchiveStep"];
+            /** @description Added to the repository, after deduplication and compression. */
+            stored?: components["schemas"]["Bytes"];
+        };
+        /** @description Body of `archive` of a volume. */
+        ArchiveRequest: {
+            /** @description The backup key that encrypts the data. */
+            key?: components["schemas"]["Name"];
+            repository: components["schemas"]["Name"];
+        };
+        /**
+         * @description The last step that the volume's node has completed.
+         * @enum {string}
+         */
+        ArchiveStep: "failed" | "stored" | "released" | "discarded";
         /** @description A device that is reserved for a VM. */
         AssignedDevice: {
             address: string;
@@ -5245,12 +5554,19 @@ export interface components {
                 ends: components["schemas"]["PortForward"][];
                 nic: number;
             };
+        } | {
+            /** @description The guest may have its old or its new CPUs and memory. */
+            size: Record<string, never>;
         };
         BlockedSource: {
             /** @description `deny_list`, or the violation that caused the ban. */
             reason: string;
             source: string;
             until?: components["schemas"]["Time"] | null;
+        };
+        BlockedVolume: {
+            reason: string;
+            volume: components["schemas"]["ObjectRef"];
         };
         /** @description What a node observed of a booting guest. */
         BootProbe: {
@@ -5560,6 +5876,42 @@ export interface components {
              */
             vcpu_hours: number;
         };
+        /** @description The mount point of a disk in a container. */
+        ContainerMount: {
+            /** @description The name of an entry of `spec.disks`. */
+            disk: components["schemas"]["Name"];
+            /** @description An absolute path in the container. */
+            path: string;
+        };
+        /** @description What a container runs. Changes take effect at the next start. */
+        ContainerSpec: {
+            /**
+             * @description Replaces the image's command. The image's entry point, if it has one, receives it as its
+             *     arguments.
+             */
+            command?: string[];
+            /** @description `NAME=value` pairs, added to the image's environment. */
+            env?: string[];
+            /**
+             * @description An image in a registry, such as `docker.io/library/nginx:1.27`. Absent if `spec.image` names
+             *     an imported one.
+             */
+            image?: string | null;
+            /** @description Where each of the VM's disks is mounted. */
+            mounts?: components["schemas"]["ContainerMount"][];
+            password?: components["schemas"]["Secret"] | null;
+            /** @description The user name for the registry. */
+            username?: string | null;
+        };
+        /** @description What a container runs. Changes take effect at the next start. */
+        ContainerSpecPatch: {
+            command?: string[] | null;
+            env?: string[] | null;
+            image?: (string | null) | null;
+            mounts?: components["schemas"]["ContainerMount"][] | null;
+            password?: components["schemas"]["Secret"] | null;
+            username?: (string | null) | null;
+        };
         /** @description The source of a copy in progress. */
         Copying: {
             /** Format: uuid */
@@ -5768,6 +6120,27 @@ export interface components {
             /** Format: int32 */
             count?: number;
         };
+        DiscoveredVm: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["DiscoveredVmSpec"];
+            status: components["schemas"]["DiscoveredVmStatus"];
+        };
+        DiscoveredVmPage: {
+            items: components["schemas"]["DiscoveredVm"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        DiscoveredVmSpec: {
+            hypervisor: components["schemas"]["Name"];
+            vm: components["schemas"]["RemoteVmInfo"];
+        };
+        DiscoveredVmStatus: {
+            managed_as?: components["schemas"]["ObjectRef"] | null;
+        };
         /**
          * @description A disk of a VM. If `volume` is absent on creation, a volume named `VM-DISK` is created from
          *     `size`, `pool` and `image`, and is deleted with the VM.
@@ -5949,6 +6322,11 @@ export interface components {
              */
             stop?: boolean;
         };
+        /**
+         * @description A feature that not every driver has.
+         * @enum {string}
+         */
+        DriverCapability: "pause" | "reset" | "logs" | "console" | "screen" | "exec" | "metrics" | "live_resize" | "hotplug" | "volumes" | "attach_volumes" | "images" | "cloud_init" | "cdroms" | "uefi" | "tpm" | "host_devices" | "tuning" | "user_networks" | "bridge_networks" | "managed_networks" | "snapshots" | "clone" | "backups" | "export" | "migration" | "failover";
         /** @description A linear correction of the duration that the formula predicts. */
         DurationCorrection: {
             /**
@@ -6420,12 +6798,15 @@ export interface components {
         Hardware: {
             boot?: string[];
             cdroms?: components["schemas"]["Cdrom"][];
+            /** @description A digest of the container settings. */
+            container?: string | null;
             cpu?: components["schemas"]["Cpu"] | null;
             cpu_model?: components["schemas"]["CpuModel"];
             /** Format: int32 */
             cpus: number;
             devices?: components["schemas"]["DeviceRequest"][];
             disks?: components["schemas"]["Disk"][];
+            driver?: components["schemas"]["VmDriver"];
             firmware?: components["schemas"]["Firmware"];
             layout?: components["schemas"]["HardwareLayout"] | null;
             /** Format: int32 */
@@ -6530,6 +6911,64 @@ export interface components {
             /** @description Why it cannot be passed through; absent if it can. */
             unavailable?: string | null;
         };
+        Hypervisor: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["HypervisorSpec"];
+            status: components["schemas"]["HypervisorStatus"];
+        };
+        /** @description The result of the gateway node's latest contact with a hypervisor. */
+        HypervisorConnection: {
+            error?: components["schemas"]["Error"] | null;
+            /**
+             * Format: int64
+             * @description The generation of the spec that was used.
+             */
+            generation: number;
+            /** Format: int64 */
+            hosts?: number;
+            /** @description The product and its version. */
+            product?: string;
+            /** @description When the hypervisor became reachable or unreachable. */
+            since: components["schemas"]["Time"];
+            /**
+             * Format: int64
+             * @description The number of discovered VMs and templates, including the managed ones.
+             */
+            vms?: number;
+        };
+        HypervisorDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["HypervisorSpec"];
+        };
+        /** @description The only node that may call a hypervisor, for as long as it holds its node lease. */
+        HypervisorGateway: {
+            /**
+             * Format: int64
+             * @description Incremented at each takeover.
+             */
+            epoch: number;
+            node: components["schemas"]["Name"];
+        };
+        HypervisorPage: {
+            items: components["schemas"]["Hypervisor"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        HypervisorPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["HypervisorSpecPatch"];
+        };
         HypervisorReport: {
             /** @description `kvm`, `tcg` or `sim`. */
             accelerator: string;
@@ -6551,6 +6990,45 @@ export interface components {
             /** @description Why this accelerator was chosen. */
             reason: string;
             version: string;
+        };
+        HypervisorSpec: {
+            /** @description The CA certificates to trust instead of the host's, as PEM. */
+            ca?: string | null;
+            /** @description The datastore or directory for new VMs. By default the driver chooses. */
+            datastore?: string | null;
+            /** @description The SHA-256 fingerprint of the only certificate to accept. */
+            fingerprint?: string | null;
+            /** @description `vsphere` or `hyperv`. */
+            kind: components["schemas"]["VmDriver"];
+            /** @description The networks or virtual switches that new VMs may use. The first is the default. */
+            networks?: string[];
+            password?: components["schemas"]["Secret"] | null;
+            /** @description The projects that may create VMs here and clone its templates. */
+            projects?: components["schemas"]["ProjectName"][];
+            /** @description `https://HOST[:PORT][/PATH]` of the management API. */
+            url: string;
+            user: string;
+        };
+        HypervisorSpecPatch: {
+            ca?: (string | null) | null;
+            datastore?: (string | null) | null;
+            fingerprint?: (string | null) | null;
+            kind?: components["schemas"]["VmDriver"];
+            networks?: string[] | null;
+            password?: components["schemas"]["Secret"] | null;
+            projects?: components["schemas"]["ProjectName"][] | null;
+            /** @description `https://HOST[:PORT][/PATH]` of the management API. */
+            url?: string;
+            user?: string;
+        };
+        /** @enum {string} */
+        HypervisorState: "connecting" | "ready" | "unreachable";
+        HypervisorStatus: {
+            connection?: components["schemas"]["HypervisorConnection"] | null;
+            gateway?: components["schemas"]["HypervisorGateway"] | null;
+            reason?: string | null;
+            /** @description Derived from the other fields. */
+            state?: components["schemas"]["HypervisorState"];
         };
         /** @description A user's identity at a provider. */
         Identity: {
@@ -6602,9 +7080,9 @@ export interface components {
          * @description Format of the source after decompression, detected from its content.
          * @enum {string}
          */
-        ImageFormat: "raw" | "qcow2" | "vmdk" | "vhdx" | "iso" | "bundle" | "vhd" | "vdi" | "qed" | "qcow" | "parallels" | "ova";
+        ImageFormat: "raw" | "qcow2" | "vmdk" | "vhdx" | "iso" | "bundle" | "vhd" | "vdi" | "qed" | "qcow" | "parallels" | "ova" | "oci";
         /** @enum {string} */
-        ImageKind: "disk" | "bundle" | "iso";
+        ImageKind: "disk" | "bundle" | "iso" | "container";
         /** @description The definition of an exported VM, without secrets and CD-ROM media. */
         ImageMachine: {
             /** @description As in a VM's spec. */
@@ -6654,6 +7132,12 @@ export interface components {
             };
             spec?: components["schemas"]["ImageSpecPatch"];
         };
+        /** @description Asks a node to fetch an image before a VM there needs it. */
+        ImagePrefetch: {
+            node: components["schemas"]["Name"];
+            /** Format: uuid */
+            task: string;
+        };
         ImageSource: {
             /** @description The node downloads it over `http` or `https`. */
             url: string;
@@ -6697,6 +7181,11 @@ export interface components {
              */
             copies?: components["schemas"]["ImageCopy"][];
             location?: components["schemas"]["Location"] | null;
+            /**
+             * @description The nodes that a drain or a rebalancing plan will move its users to. One section per
+             *     node; writer: admission of that task; the image controller removes it when the task ends.
+             */
+            prefetch?: components["schemas"]["ImagePrefetch"][];
             reason?: string | null;
             /** @description Derived from the other fields. */
             state?: components["schemas"]["ImageState"];
@@ -7022,6 +7511,18 @@ export interface components {
         LogLine: {
             text: string;
             time: components["schemas"]["Time"];
+        };
+        /** @description An existing LVM thin pool. Nodes that do not have it report the pool as failed. */
+        LvmPool: {
+            /** @description The name of the thin pool's logical volume. */
+            thin_pool: string;
+            volume_group: string;
+        };
+        /** @description An existing LVM thin pool. Nodes that do not have it report the pool as failed. */
+        LvmPoolPatch: {
+            /** @description The name of the thin pool's logical volume. */
+            thin_pool?: string;
+            volume_group?: string;
         };
         /**
          * @description A unicast MAC address.
@@ -7436,6 +7937,29 @@ export interface components {
             to: components["schemas"]["Name"];
             vm: components["schemas"]["ObjectRef"];
         };
+        /** @description How far a node has come with a move. */
+        MoveReport: {
+            /**
+             * Format: int32
+             * @description How often the copy was started. A new attempt invalidates the reports of earlier ones.
+             */
+            attempt: number;
+            /** @description The obsolete copy has been deleted. */
+            cleaned?: boolean;
+            error?: components["schemas"]["Error"] | null;
+            state: components["schemas"]["MoveState"];
+        };
+        /** @description A request to move a volume to another pool. */
+        MoveRequest: {
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            format?: components["schemas"]["DiskFormat"] | null;
+            /** @description The target pool. */
+            pool: components["schemas"]["Name"];
+            /** @description Allows a move that loses the dirty bitmaps, so that the next backup reads the whole volume. */
+            reset_change_tracking?: boolean;
+        };
+        /** @enum {string} */
+        MoveState: "copying" | "copied" | "aborted";
         /** @description A volume that is copied from a source pool to a target pool during a migration. */
         MovingDisk: {
             /**
@@ -7536,6 +8060,8 @@ export interface components {
             bridge?: string | null;
             /** @description For kind `bridge`: block spoofing, and apply security groups and bandwidth limits. */
             filter?: boolean;
+            /** @description Required with `filter`: the only address blocks that guests may use on the bridge. */
+            guest_addresses?: string[];
             kind?: components["schemas"]["NetworkKind"];
             /**
              * Format: int32
@@ -7555,6 +8081,7 @@ export interface components {
         NetworkSpecPatch: {
             bridge?: (string | null) | null;
             filter?: boolean | null;
+            guest_addresses?: string[] | null;
             kind?: components["schemas"]["NetworkKind"] | null;
             mtu?: (number | null) | null;
             subnet?: (string | null) | null;
@@ -7722,6 +8249,7 @@ export interface components {
             health?: components["schemas"]["Health"] | null;
             hold?: components["schemas"]["Hold"] | null;
             maintenance?: components["schemas"]["Maintenance"] | null;
+            remote?: components["schemas"]["RemoteHost"] | null;
             report?: components["schemas"]["NodeReport"] | null;
             /** @description Derived from the other fields. */
             state?: components["schemas"]["NodeState"];
@@ -7976,7 +8504,7 @@ export interface components {
             spec: components["schemas"]["PoolSpec"];
         };
         /** @enum {string} */
-        PoolKind: "dir";
+        PoolKind: "dir" | "lvm" | "rbd";
         /** @description The mounted file system that holds a pool's directory. */
         PoolMount: {
             /** @description Its type, such as `ext4` or `nfs4`. */
@@ -8010,22 +8538,34 @@ export interface components {
             spec?: components["schemas"]["PoolSpecPatch"];
         };
         PoolSpec: {
+            /**
+             * Format: double
+             * @description The price per GiB and month, in the same currency for all pools.
+             */
+            cost?: number | null;
             kind?: components["schemas"]["PoolKind"];
+            lvm?: components["schemas"]["LvmPool"] | null;
             /**
              * @description Absolute path of the directory on each node. Defaults to a directory in the node's data
              *     directory.
              */
             path?: string | null;
+            rbd?: components["schemas"]["RbdPool"] | null;
             /**
              * @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools
-             *     can run on any node that has access to them.
+             *     can run on any node that has access to them. An RBD pool is always shared.
              */
             shared?: boolean;
+            tier?: components["schemas"]["PoolTier"] | null;
         };
         PoolSpecPatch: {
+            cost?: (number | null) | null;
             kind?: components["schemas"]["PoolKind"] | null;
+            lvm?: components["schemas"]["LvmPoolPatch"] | null;
             path?: (string | null) | null;
+            rbd?: components["schemas"]["RbdPoolPatch"] | null;
             shared?: boolean | null;
+            tier?: components["schemas"]["PoolTier"] | null;
         };
         /** @enum {string} */
         PoolState: "pending" | "ready" | "failed";
@@ -8039,13 +8579,21 @@ export interface components {
             state?: components["schemas"]["PoolState"];
             usage?: components["schemas"]["PoolUsage"] | null;
         };
+        /**
+         * @description The speed class of a pool, fastest first.
+         * @enum {string}
+         */
+        PoolTier: "hot" | "warm" | "cold";
         PoolUsage: {
             error?: string | null;
             free: components["schemas"]["Bytes"];
             mount?: components["schemas"]["PoolMount"] | null;
-            /** @description The directory in use. In the total over several nodes, empty unless all use the same path. */
+            /**
+             * @description The directory, thin pool or Ceph pool in use. In the total over several nodes, empty unless
+             *     all use the same one.
+             */
             path: string;
-            /** @description Size of the file system that holds the pool. */
+            /** @description The capacity; for a directory, the size of its file system. */
             total: components["schemas"]["Bytes"];
         };
         Port: {
@@ -8526,6 +9074,24 @@ export interface components {
                 [key: string]: number;
             };
         };
+        /** @description An existing pool of a Ceph cluster. */
+        RbdPool: {
+            key?: components["schemas"]["Secret"] | null;
+            /** @description The monitors, each as `HOST` or `HOST:PORT`. Defaults to those in each node's `ceph.conf`. */
+            monitors?: string[];
+            /** @description The pool's name in Ceph. */
+            pool: string;
+            /** @description The Ceph user, without `client.`. Defaults to `admin`. */
+            user?: string | null;
+        };
+        /** @description An existing pool of a Ceph cluster. */
+        RbdPoolPatch: {
+            key?: components["schemas"]["Secret"] | null;
+            monitors?: string[] | null;
+            /** @description The pool's name in Ceph. */
+            pool?: string;
+            user?: (string | null) | null;
+        };
         /** @description The state of automatic rebalancing. */
         Rebalancer: {
             /**
@@ -8641,6 +9207,112 @@ export interface components {
             /** @description Why no node fits. */
             reason?: string | null;
             vm: components["schemas"]["ObjectRef"];
+        };
+        /** @description Body of `release`. */
+        ReleaseRequest: {
+            project: components["schemas"]["ProjectName"];
+            /** @description The VM's name in its project. */
+            vm: components["schemas"]["Name"];
+        };
+        /** @description A requested migration between two hosts of a remote hypervisor. */
+        Relocation: {
+            /** @description The hypervisor's ID of that host. */
+            host: string;
+            to: components["schemas"]["Name"];
+        };
+        /** @description A disk of a VM on a remote hypervisor. */
+        RemoteDiskInfo: {
+            /** @description The controller model, as in a `.vmx` file: `ide`, `sata`, `nvme`, `lsilogic`, `pvscsi`. */
+            controller?: string;
+            /** @description Its file, as the hypervisor names it. */
+            path: string;
+            size: components["schemas"]["Bytes"];
+        };
+        /** @description A node that stands for a host of a remote hypervisor. */
+        RemoteHost: {
+            driver: components["schemas"]["VmDriver"];
+            host: components["schemas"]["RemoteHostInfo"];
+            hypervisor: components["schemas"]["Name"];
+            /** @description Whether the hypervisor is reachable. If not, `host` is out of date. */
+            reachable: boolean;
+        };
+        /** @description A host of a remote hypervisor. */
+        RemoteHostInfo: {
+            cpu_model: string;
+            /**
+             * Format: int32
+             * @description Logical CPUs.
+             */
+            cpus: number;
+            /** @description The hypervisor's identifier. It differs from those of all VMs. */
+            id: string;
+            memory: components["schemas"]["Bytes"];
+            name: string;
+            state: components["schemas"]["RemoteHostState"];
+        };
+        /** @enum {string} */
+        RemoteHostState: "connected" | "maintenance" | "disconnected";
+        /** @description A NIC of a VM on a remote hypervisor. */
+        RemoteNicInfo: {
+            /** @description Lower case, with colons. */
+            mac: string;
+            /** @description As in a `.vmx` file: `e1000`, `e1000e`, `vmxnet3`. */
+            model?: string;
+            /** @description The network, port group or virtual switch. */
+            network: string;
+        };
+        /** @enum {string} */
+        RemotePowerState: "running" | "paused" | "stopped" | "unknown";
+        /** @description Where and from what a VM is created on a remote hypervisor. It cannot be changed. */
+        RemoteSpec: {
+            /** @description The sizes of its disks, which count against the storage quota. Defaults to one empty disk. */
+            disks?: components["schemas"]["Bytes"][];
+            hypervisor?: components["schemas"]["Name"] | null;
+            /** @description One network per NIC, from the hypervisor's `spec.networks`. Defaults to the first of those. */
+            networks?: string[];
+            /** @description The name or ID of a template on the hypervisor. The VM gets its disks, NICs and firmware. */
+            template?: string | null;
+        };
+        /** @description Where and from what a VM is created on a remote hypervisor. It cannot be changed. */
+        RemoteSpecPatch: {
+            disks?: components["schemas"]["Bytes"][] | null;
+            hypervisor?: components["schemas"]["Name"] | null;
+            networks?: string[] | null;
+            template?: (string | null) | null;
+        };
+        /** @description The link between a VM and its counterpart on the hypervisor. */
+        RemoteStatus: {
+            adopted?: boolean;
+            /** @description The name under which it was created on the hypervisor, or adopted. */
+            name: string;
+            /** @description The ID of the VM or template that it is cloned from. */
+            source?: string | null;
+            vm?: components["schemas"]["RemoteVmInfo"] | null;
+        };
+        /** @description A VM or template on a remote hypervisor. It holds nothing that changes continuously. */
+        RemoteVmInfo: {
+            /** @description The IP addresses that the guest reports. */
+            addresses?: string[];
+            /** Format: int32 */
+            cpus: number;
+            disks?: components["schemas"]["RemoteDiskInfo"][];
+            firmware?: components["schemas"]["Firmware"];
+            /** @description The ID of its host. */
+            host: string;
+            /** @description The hypervisor's identifier in requests, such as `vm-42`. */
+            id: string;
+            memory: components["schemas"]["Bytes"];
+            name: string;
+            nics?: components["schemas"]["RemoteNicInfo"][];
+            /** @description The hypervisor's identifier of the guest OS, if it has one. */
+            os?: string;
+            /** @description The kinds of its other devices, as in a `.vmx` file: `cdrom`, `vtpm`, `floppy`, `usb`. */
+            other_devices?: string[];
+            power: components["schemas"]["RemotePowerState"];
+            /** @description A template cannot run; VMs are cloned from it. */
+            template?: boolean;
+            /** @description Tells this VM from a later one that reuses `id`. */
+            uuid: string;
         };
         /** @description Body of `rename`. */
         RenameRequest: {
@@ -9570,6 +10242,8 @@ export interface components {
             force?: boolean;
             timeout?: components["schemas"]["Seconds"] | null;
         };
+        /** @enum {string} */
+        StorageTier: "hot" | "warm" | "cold" | "archive";
         /** @description A series in a request: `values` with either `times`, or `step` and optionally `start`. */
         SuppliedSeries: {
             start?: components["schemas"]["Time"] | null;
@@ -9814,6 +10488,241 @@ export interface components {
         /** @description Body of `tickets`. A ticket opens a stream for clients that cannot set request headers. */
         TicketRequest: {
             stream: components["schemas"]["GuestStream"];
+        };
+        TierUsage: {
+            /** @description Zero for the archive tier. */
+            capacity: components["schemas"]["Bytes"];
+            free: components["schemas"]["Bytes"];
+            /**
+             * Format: double
+             * @description Absent unless all its pools have a cost.
+             */
+            monthly_cost?: number | null;
+            /** @description The pools, or the repositories that hold archived volumes. */
+            pools: components["schemas"]["Name"][];
+            tier: components["schemas"]["StorageTier"];
+            /** @description The space that the volumes use. */
+            used: components["schemas"]["Bytes"];
+            volumes: number;
+        };
+        TieringMove: {
+            bytes: components["schemas"]["Bytes"];
+            /** @description Why it failed or was skipped. */
+            error?: string | null;
+            finished?: components["schemas"]["Time"] | null;
+            from: components["schemas"]["Name"];
+            from_tier: components["schemas"]["StorageTier"];
+            /**
+             * Format: int64
+             * @description The generation of the policy that planned it.
+             */
+            generation: number;
+            /**
+             * Format: int64
+             * @description Likewise, measured in the first two whole steps after the move.
+             */
+            measured_gain?: number | null;
+            /**
+             * Format: int64
+             * @description Counts the policy's moves; 0 in a dry run.
+             */
+            number: number;
+            planned: components["schemas"]["Time"];
+            /**
+             * Format: int64
+             * @description The predicted operations of the next two steps, which the faster tier gains. Negative for a
+             *     demotion.
+             */
+            predicted_gain: number;
+            reason: string;
+            state: components["schemas"]["TieringMoveState"];
+            /** Format: uuid */
+            task?: string | null;
+            /** @description A pool, or for the archive tier a repository. */
+            to: components["schemas"]["Name"];
+            to_tier: components["schemas"]["StorageTier"];
+            volume: components["schemas"]["ObjectRef"];
+        };
+        /** @enum {string} */
+        TieringMoveState: "planned" | "running" | "succeeded" | "failed" | "skipped";
+        /** @description Keeps the volumes with a label on one tier. */
+        TieringPin: {
+            label: string;
+            tier: components["schemas"]["PoolTier"];
+            value: string;
+        };
+        TieringPlan: {
+            /** @description Up to 50 volumes that cannot move. */
+            blocked: components["schemas"]["BlockedVolume"][];
+            budget_left: components["schemas"]["Bytes"];
+            /** @description The last 48 steps of up to 50 volumes, the busiest first. */
+            heat: components["schemas"]["VolumeHeat"][];
+            /** @description `learned`, or the baseline in use: `LRU` or `LFU`. */
+            method: string;
+            /** @description The next moves, in order. */
+            moves: components["schemas"]["TieringMove"][];
+            policy: string;
+            /** @description The policy's last 20 moves, oldest first. */
+            recent: components["schemas"]["TieringMove"][];
+            /** @description Whether the moves run, and if not, why. */
+            summary: string;
+            /** @description The number of selected volumes. */
+            volumes: number;
+        };
+        TieringPolicy: {
+            meta: components["schemas"]["Meta"];
+            spec: components["schemas"]["TieringPolicySpec"];
+            status: components["schemas"]["TieringPolicyStatus"];
+        };
+        TieringPolicyDraft: {
+            meta: components["schemas"]["DraftMeta"];
+            spec: components["schemas"]["TieringPolicySpec"];
+        };
+        TieringPolicyPage: {
+            items: components["schemas"]["TieringPolicy"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        TieringPolicyPatch: {
+            meta?: {
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            spec?: components["schemas"]["TieringPolicySpecPatch"];
+        };
+        TieringPolicySpec: {
+            /**
+             * @description Run the planned moves. By default the policy is a dry run.
+             * @default false
+             */
+            apply: boolean;
+            /**
+             * @description How long a volume must have been detached, or its VM stopped.
+             * @default 2592000
+             */
+            archive_after: components["schemas"]["Seconds"];
+            /** @default null */
+            archive_to: components["schemas"]["Name"] | null;
+            /** @default null */
+            bandwidth: components["schemas"]["Bytes"] | null;
+            /**
+             * @description The bytes that may move within any 24 hours.
+             * @default 1099511627776
+             */
+            daily_budget: components["schemas"]["Bytes"];
+            /**
+             * Format: int32
+             * @description Above this percentage, volumes are demoted until the pool is at the low watermark.
+             * @default 85
+             */
+            high_watermark: number;
+            /** @default null */
+            hot_capacity: components["schemas"]["Bytes"] | null;
+            /**
+             * @description A volume without I/O for this long moves to the slowest tier. 0 turns this off.
+             * @default 259200
+             */
+            idle_after: components["schemas"]["Seconds"];
+            /**
+             * Format: int32
+             * @description Promotions fill a pool up to this percentage.
+             * @default 75
+             */
+            low_watermark: number;
+            /**
+             * @description How long a volume stays after its creation or a move. It doubles with each move after the
+             *     second within a day.
+             * @default 7200
+             */
+            min_stay: components["schemas"]["Seconds"];
+            /**
+             * @description The first pin that matches a volume decides its tier.
+             * @default []
+             */
+            pins: components["schemas"]["TieringPin"][];
+            /**
+             * @description Limits the policy to these projects; all projects if empty.
+             * @default []
+             */
+            projects: string[];
+            /**
+             * @description Selects the volumes that have all these labels, themselves or through their VM. A volume
+             *     belongs to the first policy by name that selects it.
+             * @default {}
+             */
+            selector: {
+                [key: string]: string;
+            };
+            /**
+             * @description The resolution of the I/O history, and the time between plans.
+             * @default 3600
+             */
+            step: components["schemas"]["Seconds"];
+            /**
+             * @description The IANA time zone of the windows.
+             * @default UTC
+             */
+            time_zone: string;
+            /**
+             * @description Moves start only within these times; at any time if empty.
+             * @default []
+             */
+            windows: components["schemas"]["TieringWindow"][];
+        };
+        TieringPolicySpecPatch: {
+            apply?: boolean | null;
+            archive_after?: components["schemas"]["Seconds"] | null;
+            archive_to?: components["schemas"]["Name"] | null;
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            daily_budget?: components["schemas"]["Bytes"] | null;
+            high_watermark?: number | null;
+            hot_capacity?: components["schemas"]["Bytes"] | null;
+            idle_after?: components["schemas"]["Seconds"] | null;
+            low_watermark?: number | null;
+            min_stay?: components["schemas"]["Seconds"] | null;
+            pins?: components["schemas"]["TieringPin"][] | null;
+            projects?: string[] | null;
+            selector?: {
+                [key: string]: string;
+            } | null;
+            step?: components["schemas"]["Seconds"] | null;
+            time_zone?: string | null;
+            windows?: components["schemas"]["TieringWindow"][] | null;
+        };
+        TieringPolicyStatus: {
+            /**
+             * Format: int64
+             * @description The number of the last move. Writer: the leader's tiering service.
+             */
+            last_number?: number;
+            /**
+             * @description The latest moves, oldest first; one section each. Writer: the policy's controller while a
+             *     move is queued or running, and the leader's tiering service before and after that.
+             */
+            moves?: components["schemas"]["TieringMove"][];
+        };
+        TieringReport: {
+            /**
+             * Format: double
+             * @description The monthly cost of the tiered volumes in the most expensive pool, less their present cost.
+             *     Archived volumes count as free. Absent unless all tiered pools have a cost.
+             */
+            monthly_saving?: number | null;
+            plans: components["schemas"]["TieringPlan"][];
+            tiers: components["schemas"]["TierUsage"][];
+        };
+        /** @description A daily period. It continues past midnight if `to` is before `from`. */
+        TieringWindow: {
+            from: components["schemas"]["TimeOfDay"];
+            to: components["schemas"]["TimeOfDay"];
         };
         /**
          * Format: date-time
@@ -10106,6 +11015,11 @@ export interface components {
             meta: components["schemas"]["DraftMeta"];
             spec: components["schemas"]["VmSpec"];
         };
+        /**
+         * @description The driver that runs a VM's guest.
+         * @enum {string}
+         */
+        VmDriver: "qemu" | "containerd" | "docker" | "xen" | "vsphere" | "hyperv";
         VmPage: {
             items: components["schemas"]["Vm"][];
             /** @description Pass as `page_token` for the next page; absent on the last. */
@@ -10134,6 +11048,7 @@ export interface components {
             boot?: string[];
             cdroms?: components["schemas"]["Cdrom"][];
             cloud_init?: components["schemas"]["CloudInit"] | null;
+            container?: components["schemas"]["ContainerSpec"] | null;
             cpu_model?: components["schemas"]["CpuModel"];
             /**
              * Format: int32
@@ -10144,6 +11059,8 @@ export interface components {
             devices?: components["schemas"]["DeviceRequest"][];
             /** @description In boot order. */
             disks?: components["schemas"]["Disk"][];
+            /** @description The driver that runs the guest; `qemu` if absent. It cannot be changed. */
+            driver?: components["schemas"]["VmDriver"];
             firmware?: components["schemas"]["Firmware"];
             /** @description Placement groups that the VM belongs to. */
             groups?: components["schemas"]["Name"][];
@@ -10171,6 +11088,7 @@ export interface components {
             profile?: components["schemas"]["Name"] | null;
             /** @description Protects the VM from deletion. */
             protected?: boolean;
+            remote?: components["schemas"]["RemoteSpec"] | null;
             restart?: components["schemas"]["RestartPolicy"];
             /**
              * Format: int32
@@ -10187,10 +11105,12 @@ export interface components {
             boot?: string[] | null;
             cdroms?: components["schemas"]["Cdrom"][] | null;
             cloud_init?: components["schemas"]["CloudInitPatch"] | null;
+            container?: components["schemas"]["ContainerSpecPatch"] | null;
             cpu_model?: components["schemas"]["CpuModel"] | null;
             cpus?: number | null;
             devices?: components["schemas"]["DeviceRequest"][] | null;
             disks?: components["schemas"]["Disk"][] | null;
+            driver?: components["schemas"]["VmDriver"] | null;
             firmware?: components["schemas"]["Firmware"] | null;
             groups?: components["schemas"]["Name"][] | null;
             ha?: components["schemas"]["Ha"] | null;
@@ -10206,6 +11126,7 @@ export interface components {
             preset?: components["schemas"]["Preset"] | null;
             profile?: components["schemas"]["Name"] | null;
             protected?: boolean | null;
+            remote?: components["schemas"]["RemoteSpecPatch"] | null;
             restart?: components["schemas"]["RestartPolicy"] | null;
             restart_order?: number | null;
             run?: components["schemas"]["Run"] | null;
@@ -10214,7 +11135,7 @@ export interface components {
             tuning?: components["schemas"]["ProfileSpecPatch"] | null;
         };
         /** @enum {string} */
-        VmState: "pending" | "creating" | "starting" | "running" | "paused" | "stopping" | "stopped" | "failed" | "deleting";
+        VmState: "pending" | "creating" | "starting" | "running" | "paused" | "stopping" | "stopped" | "failed" | "deleting" | "unknown";
         VmStatus: {
             /** @description The addresses of its ports. Derived when read. */
             addresses?: string[];
@@ -10231,10 +11152,14 @@ export interface components {
             placement?: components["schemas"]["Placement"] | null;
             /** @description Explains the state, if needed. */
             reason?: string | null;
+            relocation?: components["schemas"]["Relocation"] | null;
+            remote?: components["schemas"]["RemoteStatus"] | null;
             runtime?: components["schemas"]["Runtime"] | null;
             schedule?: components["schemas"]["ScheduleStatus"] | null;
             /** @description Derived from the other fields. */
             state?: components["schemas"]["VmState"];
+            /** @description Derived: the capabilities that the VM's driver lacks. */
+            unsupported?: components["schemas"]["DriverCapability"][];
             /** @description Derived: a setting that is valid but will probably have no effect. */
             warning?: string | null;
         };
@@ -10242,6 +11167,26 @@ export interface components {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["VolumeSpec"];
             status: components["schemas"]["VolumeStatus"];
+        };
+        VolumeArchive: {
+            /**
+             * Format: int64
+             * @description The generation of the volume that is uploaded.
+             */
+            generation: number;
+            /**
+             * Format: uuid
+             * @description Identifies the data in the repository, and the task that stored it.
+             */
+            id: string;
+            key: components["schemas"]["Name"];
+            phase: components["schemas"]["ArchivePhase"];
+            repository: components["schemas"]["Name"];
+            /**
+             * Format: uuid
+             * @description The stopped VM that the volume was attached to.
+             */
+            vm_uid?: string | null;
         };
         /** @description The file behind a volume. */
         VolumeData: {
@@ -10261,6 +11206,41 @@ export interface components {
         VolumeDraft: {
             meta: components["schemas"]["DraftMeta"];
             spec: components["schemas"]["VolumeSpec"];
+        };
+        VolumeHeat: {
+            /** @description The end of the last step. */
+            end: components["schemas"]["Time"];
+            /** @description `learned`, or the baseline in use: `LRU` or `LFU`. */
+            method: string;
+            /** @description The reads and writes in each step, oldest first. */
+            operations: number[];
+            pool: components["schemas"]["Name"];
+            /**
+             * Format: int64
+             * @description The reads and writes that are predicted for the next two steps together.
+             */
+            predicted: number;
+            step: components["schemas"]["Seconds"];
+            tier?: components["schemas"]["StorageTier"] | null;
+            volume: components["schemas"]["ObjectRef"];
+        };
+        /** @description A move in progress. */
+        VolumeMove: {
+            /** @description The target is backed by the volume's image. Otherwise it becomes independent of the image. */
+            backed?: boolean;
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            cancelled?: boolean;
+            from: components["schemas"]["Name"];
+            from_format: components["schemas"]["DiskFormat"];
+            /** @description The node that makes the copy. */
+            node: components["schemas"]["Name"];
+            reset_change_tracking?: boolean;
+            /** @description The volume's file contains snapshots. */
+            snapshots?: boolean;
+            /** Format: uuid */
+            task: string;
+            to: components["schemas"]["Name"];
+            to_format: components["schemas"]["DiskFormat"];
         };
         VolumePage: {
             items: components["schemas"]["Volume"][];
@@ -10317,6 +11297,7 @@ export interface components {
             volume?: components["schemas"]["Name"];
         };
         VolumeSpec: {
+            /** @description Volumes in LVM and RBD pools are always raw. */
             format?: components["schemas"]["DiskFormat"];
             image?: components["schemas"]["ImageName"] | null;
             image_disk?: components["schemas"]["Name"] | null;
@@ -10339,12 +11320,17 @@ export interface components {
             source?: components["schemas"]["VolumeSourcePatch"] | null;
         };
         /** @enum {string} */
-        VolumeState: "creating" | "ready" | "growing" | "failed" | "deleting";
+        VolumeState: "creating" | "ready" | "growing" | "archived" | "failed" | "deleting";
         VolumeStatus: {
+            archive?: components["schemas"]["VolumeArchive"] | null;
+            archive_progress?: components["schemas"]["ArchiveProgress"] | null;
             attachment?: components["schemas"]["Attachment"] | null;
             copying?: components["schemas"]["Copying"] | null;
             data?: components["schemas"]["VolumeData"] | null;
+            detached_since?: components["schemas"]["Time"] | null;
             location?: components["schemas"]["Location"] | null;
+            moved?: components["schemas"]["MoveReport"] | null;
+            moving?: components["schemas"]["VolumeMove"] | null;
             reason?: string | null;
             restored?: components["schemas"]["RestoreProgress"] | null;
             restoring?: components["schemas"]["VolumeRestore"] | null;
@@ -11194,6 +12180,33 @@ export interface operations {
             503: components["responses"]["Unavailable"];
         };
     };
+    get_tiering_plan: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The tiers and the plans. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TieringReport"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
+        };
+    };
     list_device_classes: {
         parameters: {
             query?: {
@@ -11432,6 +12445,118 @@ export interface operations {
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
+        };
+    };
+    list_discovered_vms: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DiscoveredVmPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    get_discovered_vm: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DiscoveredVm"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    export_discovered_vm: {
+        parameters: {
+            query?: {
+                /** @description The position of a disk in `spec.vm.disks`. */
+                disk?: number;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description A `.vmx` file, or with `disk` the raw disk. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": unknown;
+                    "text/plain": unknown;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
         };
     };
     list_events: {
@@ -12155,6 +13280,322 @@ export interface operations {
             406: components["responses"]["NotAcceptable"];
             429: components["responses"]["TooMany"];
             503: components["responses"]["Unavailable"];
+        };
+    };
+    list_hypervisors: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["HypervisorPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_hypervisor: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["HypervisorDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Hypervisor"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Hypervisor"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_hypervisor: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Hypervisor"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_hypervisor: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_hypervisor: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["HypervisorPatch"];
+                "application/merge-patch+json": components["schemas"]["HypervisorPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Hypervisor"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    adopt_hypervisor: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AdoptRequest"];
+            };
+        };
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Hypervisor"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    release_hypervisor: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ReleaseRequest"];
+            };
+        };
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Hypervisor"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
         };
     };
     list_join_tokens: {
@@ -21706,6 +23147,45 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    archive_volume: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ArchiveRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     export_volume: {
         parameters: {
             query?: {
@@ -21739,6 +23219,113 @@ export interface operations {
             409: components["responses"]["Conflict"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_volume_heat: {
+        parameters: {
+            query?: {
+                /** @description The length of a step; by default that of the volume's policy, or `1h`. */
+                step?: string;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The operations in up to 504 steps. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["VolumeHeat"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            504: components["responses"]["Timeout"];
+        };
+    };
+    move_volume: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["MoveRequest"];
+            };
+        };
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    recall_volume: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
             507: components["responses"]["StorageFull"];
         };
@@ -23082,6 +24669,246 @@ export interface operations {
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];
             503: components["responses"]["Unavailable"];
+        };
+    };
+    list_tiering_policies: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page, or with `watch` a stream of changes. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TieringPolicyPage"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_tiering_policy: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["TieringPolicyDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TieringPolicy"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TieringPolicy"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_tiering_policy: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TieringPolicy"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_tiering_policy: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_tiering_policy: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["TieringPolicyPatch"];
+                "application/merge-patch+json": components["schemas"]["TieringPolicyPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TieringPolicy"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
         };
     };
     list_tokens: {

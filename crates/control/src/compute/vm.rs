@@ -47,6 +47,7 @@ mod schedule;
 mod storage_migration;
 mod sync_spec;
 mod update;
+mod xen;
 
 pub use attach::{attach, detach};
 pub(crate) use attach_backup::attach_backup;

@@ -54,3 +54,4 @@ mod unused_volumes;
 mod verbs;
 mod voters;
 mod workers;
+mod xen;

@@ -60,6 +60,7 @@ pub fn attach(
     });
     hardware::check(&new.spec).map_err(|error| error.at("disk"))?;
     ha::check(request.state, &project, &new.spec, &[]).map_err(|error| error.at("volume"))?;
+    super::xen::check_disks(request.state, &project, &new.spec, &[])?;
     let new = put_spec(&mut txn, request.state, vm, new, None)?;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     volume::attach(&mut txn, request.state, &volume_key, vm)?;

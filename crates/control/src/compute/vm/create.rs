@@ -52,6 +52,7 @@ pub(crate) fn create_with_secrets(
     hardware::check(&spec)?;
     schedule::check(&spec)?;
     ha::check(request.state, &project, &spec, &disks.created)?;
+    super::xen::check_disks(request.state, &project, &spec, &disks.created)?;
     check::node_selector(&spec)?;
 
     let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
