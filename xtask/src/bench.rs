@@ -82,18 +82,7 @@ pub fn run(args: &Args) -> Result<()> {
     if wanted("hotplug") {
         hotplug::measure(&mut report)?;
     }
-    if wanted("commits") {
-        commits::measure(&mut report)?;
-    }
-    if wanted("raft") {
-        raft::measure(&mut report)?;
-    }
-    if wanted("placement") {
-        placement::rate(&mut report)?;
-    }
-    if wanted("packing") {
-        placement::quality(&mut report)?;
-    }
+    measure_control_plane(&mut report, wanted)?;
     if wanted("start") {
         start::empty(&mut report)?;
     }
@@ -132,6 +121,23 @@ pub fn run(args: &Args) -> Result<()> {
     print!("{}", report.table());
     if args.only.is_none() {
         report.write()?;
+    }
+    Ok(())
+}
+
+/// The benchmarks of the replicated log and the scheduler.
+fn measure_control_plane(report: &mut Report, wanted: impl Fn(&str) -> bool) -> Result<()> {
+    if wanted("commits") {
+        commits::measure(report)?;
+    }
+    if wanted("raft") {
+        raft::measure(report)?;
+    }
+    if wanted("placement") {
+        placement::rate(report)?;
+    }
+    if wanted("packing") {
+        placement::quality(report)?;
     }
     Ok(())
 }
