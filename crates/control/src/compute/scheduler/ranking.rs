@@ -86,6 +86,7 @@ impl Ranking {
         let (on, image_nodes) =
             (request.constraints.on.clone(), request.constraints.image_nodes.clone());
         let constraints = PlacementConstraints {
+            driver: request.constraints.driver,
             on,
             image_nodes,
             policy: request.constraints.policy,
@@ -102,6 +103,7 @@ impl Ranking {
     fn is_for(&self, request: &PlacementRequest<'_>) -> bool {
         self.size == request.size
             && self.cells == request.cells
+            && self.constraints.driver == request.constraints.driver
             && self.constraints.policy == request.constraints.policy
             && self.features == request.features
             && self.constraints.on == request.constraints.on
