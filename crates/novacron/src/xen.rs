@@ -35,7 +35,8 @@ pub async fn update_findings(settings: &Settings, findings: &mut Vec<Finding>) {
     if !settings.enabled {
         return;
     }
-    findings.retain(|finding| !QEMU_CHECKS.contains(&finding.what));
+    // The check of Xen also covers the privileges.
+    findings.retain(|finding| !QEMU_CHECKS.contains(&finding.what) && finding.what != "rights");
     let (verdict, sentence, todo) = match novacron_driver_xen::check_host().await {
         Ok(version) => (Verdict::Ok, format!("this host is the dom0 of Xen {version}"), None),
         Err(error) => (Verdict::Fail, error.message, error.hint),

@@ -89,8 +89,7 @@ fn decompress_kernel(image: &Path, dir: &Path) -> Result<()> {
     let start = (number(0x1f1)? % 256 + 1) * 512 + number(0x248)?;
     let payload = image.get(start..start + number(0x24c)?).context("the kernel is truncated")?;
     fs::write(dir.join("vmlinux.xz"), payload)?;
-    run::run(Command::new("xz").args(["-d", "--single-stream"]).arg(dir.join("vmlinux.xz")))?;
-    Ok(fs::remove_file(dir.join("vmlinux.xz"))?)
+    run::run(Command::new("xz").args(["-d", "--single-stream"]).arg(dir.join("vmlinux.xz")))
 }
 
 fn archive(dir: &Path, names: &[&str], out: &Path) -> Result<()> {
