@@ -93,6 +93,10 @@ func main() {
 	if err := model.Create(); err != nil {
 		panic(err)
 	}
+	for _, entity := range simulator.Map.All("VirtualMachine") {
+		stats := &entity.(*simulator.VirtualMachine).Summary.QuickStats
+		stats.OverallCpuUsage, stats.HostMemoryUsage = 1147, 24 // half a core, in MHz, and MiB
+	}
 	model.Service.Listen = &url.URL{User: url.UserPassword("admin", "secret")}
 	model.Service.NewServer().Close() // registers the handlers
 	server := httptest.NewTLSServer(&front{next: model.Service.ServeMux, expired: map[string]bool{}})

@@ -9,7 +9,9 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
 use sha2::{Digest, Sha256};
 
 pub(crate) fn client_config(spec: &HypervisorSpec) -> Result<ClientConfig> {
@@ -74,6 +76,9 @@ impl ServerCertVerifier for Verifier {
                 let (chain, name) = (intermediates, server_name);
                 match verifier.verify_server_cert(end_entity, chain, name, ocsp_response, now) {
                     Ok(proof) => return Ok(proof),
+                    Err(rustls::Error::InvalidCertificate(
+                        CertificateError::UnknownIssuer | CertificateError::Other(_),
+                    )) => "is not issued by a trusted CA".to_owned(),
                     Err(error) => format!("is not trusted ({error})"),
                 }
             }
@@ -105,5 +110,37 @@ impl ServerCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+
+    use super::*;
+
+    /// A CA as PEM, and its certificate for `vc.example.com`.
+    fn issue() -> (String, CertificateDer<'static>) {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let server = CertificateParams::new(vec!["vc.example.com".to_owned()]).unwrap();
+        let certificate = server.signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
+        (issuer.pem(), certificate.der().clone())
+    }
+
+    #[test]
+    fn a_ca_is_trusted_only_for_its_own_certificates_and_their_names() {
+        let ((ca, own), (_, foreign)) = (issue(), issue());
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let trust = Trust::Authorities(authorities(Some(&ca), &provider).unwrap());
+        let verifier = Verifier { trust, provider };
+        let accepts = |certificate: &CertificateDer<'_>, host: &str| {
+            let name = ServerName::try_from(host).unwrap();
+            verifier.verify_server_cert(certificate, &[], &name, &[], UnixTime::now()).is_ok()
+        };
+        assert!(accepts(&own, "vc.example.com"));
+        assert!(!accepts(&own, "other.example.com"));
+        assert!(!accepts(&foreign, "vc.example.com"));
     }
 }

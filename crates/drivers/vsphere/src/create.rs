@@ -6,7 +6,7 @@ use novacron_driver::remote::NewVm;
 use novacron_model::compute::vm::Firmware;
 use novacron_model::{Bytes, Error, Result};
 
-use crate::objects::{HOST, VM, unescape_name};
+use crate::objects::{HOST, PORT_GROUP, VM, unescape_name};
 use crate::soap::{Client, Properties};
 use crate::xml::{Element, reference, tag};
 
@@ -82,7 +82,7 @@ impl Location {
 
     /// The `backing` element for a standard network or a distributed port group.
     async fn network_backing(&self, client: &Client, name: &str) -> Result<String> {
-        for class in ["Network", "DistributedVirtualPortgroup"] {
+        for class in ["Network", PORT_GROUP] {
             let of_class = self.host.items("network").iter().filter(|it| it.target == class);
             let ids: Vec<&str> = of_class.map(|it| it.text.as_str()).collect();
             let all = client.retrieve(class, &ids, &["name"]).await?;
@@ -103,7 +103,7 @@ impl Location {
 
 async fn port_group_backing(client: &Client, id: &str) -> Result<String> {
     let path = "config.distributedVirtualSwitch";
-    let mut group = client.get("DistributedVirtualPortgroup", id, &["key", path]).await?;
+    let mut group = client.get(PORT_GROUP, id, &["key", path]).await?;
     let switch: Element = group.values.remove(path).unwrap_or_default();
     let switch = client.get(&switch.target, &switch.text, &["uuid"]).await?;
     let (uuid, key) =

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use novacron_driver::remote::Changes;
 use novacron_model::{Error, Result};
 
-use crate::objects::{HOST, HOST_PATHS, HostRecord, VM, VM_PATHS, VmRecord};
+use crate::objects::{
+    HOST, HOST_PATHS, HostRecord, PORT_GROUP, VM, VM_PATHS, VmRecord, unescape_name,
+};
 use crate::soap::{Client, PAGE, Session, properties, property_set};
 use crate::xml::{Element, reference, tag};
 
@@ -23,6 +25,8 @@ pub(crate) struct Feed {
     version: String,
     vms: BTreeMap<String, VmRecord>,
     hosts: BTreeMap<String, HostRecord>,
+    /// The names of distributed port groups, by ID.
+    pub port_groups: BTreeMap<String, String>,
 }
 
 impl Feed {
@@ -33,6 +37,7 @@ impl Feed {
             reference("container", "Folder", session.content.text_at("rootFolder")),
             tag("type", HOST),
             tag("type", VM),
+            tag("type", PORT_GROUP),
             tag("recursive", true),
         ];
         let view = client.call_in(&session, "CreateContainerView", &arguments.concat()).await?;
@@ -41,16 +46,17 @@ impl Feed {
         let view = view.text_at("returnval").to_owned();
         let collector = reference("_this", "PropertyCollector", collector.text_at("returnval"));
         let arguments = format!(
-            "{collector}<spec>{}{}<objectSet>{}<skip>true</skip>\
+            "{collector}<spec>{}{}{}<objectSet>{}<skip>true</skip>\
              <selectSet xsi:type=\"TraversalSpec\"><type>ContainerView</type><path>view</path>\
              </selectSet></objectSet></spec><partialUpdates>false</partialUpdates>",
             property_set(HOST, HOST_PATHS),
             property_set(VM, VM_PATHS),
+            property_set(PORT_GROUP, &["name"]),
             reference("obj", "ContainerView", &view),
         );
         client.call_in(&session, "CreateFilter", &arguments).await?;
-        let (vms, hosts) = (BTreeMap::new(), BTreeMap::new());
-        Ok(Self { session, collector, view, version: String::new(), vms, hosts })
+        let (vms, hosts, port_groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Ok(Self { session, collector, view, version: String::new(), vms, hosts, port_groups })
     }
 
     /// Frees the server's objects, which would otherwise last as long as the session.
@@ -100,6 +106,13 @@ impl Feed {
             let has_left = object.text_at("kind") == "leave";
             let object = properties(object);
             let id = object.id.clone();
+            if object.class == PORT_GROUP {
+                match object.values.get("name") {
+                    Some(name) => self.port_groups.insert(id, unescape_name(&name.text)),
+                    None => self.port_groups.remove(&id),
+                };
+                continue;
+            }
             if has_left {
                 self.vms.remove(&id);
                 self.hosts.remove(&id);
@@ -117,7 +130,7 @@ impl Feed {
         let mut changes = Changes { product, complete, ..Changes::default() };
         for id in ids {
             match (self.vms.get(&id), self.hosts.get(&id)) {
-                (Some(vm), _) => changes.vms.push(vm.info()),
+                (Some(vm), _) => changes.vms.push(vm.info(&self.port_groups)),
                 (_, Some(host)) => changes.hosts.push(host.info()),
                 _ => changes.removed.push(id),
             }

@@ -36,6 +36,8 @@ pub struct Vsphere {
     abandoned: Mutex<Option<Feed>>,
     /// The IDs of the hosts that the feed has reported.
     hosts: Mutex<Vec<String>>,
+    /// A copy of the feed's names of distributed port groups.
+    port_groups: Mutex<BTreeMap<String, String>>,
 }
 
 impl Vsphere {
@@ -47,6 +49,7 @@ impl Vsphere {
             feed: tokio::sync::Mutex::default(),
             abandoned: Mutex::default(),
             hosts: Mutex::default(),
+            port_groups: Mutex::default(),
         })
     }
 
@@ -64,6 +67,10 @@ impl Vsphere {
         match &changes {
             Ok(_) => {
                 *self.hosts.lock().unwrap_or_else(PoisonError::into_inner) = feed.host_ids();
+                self.port_groups
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .clone_from(&feed.port_groups);
                 *current = Some(feed);
             }
             // Waiting for more timeouts would delay the report that the server is unreachable.
@@ -92,7 +99,8 @@ impl RemoteHypervisor for Vsphere {
             Ok(properties) => {
                 let mut record = VmRecord::default();
                 record.apply(&properties);
-                Ok(Some(record.info()))
+                let port_groups = self.port_groups.lock().unwrap_or_else(PoisonError::into_inner);
+                Ok(Some(record.info(&port_groups)))
             }
             Err(error) if error.code == Code::NotFound => Ok(None),
             Err(error) => Err(error),

@@ -1,5 +1,7 @@
 //! Builds descriptions of hosts and VMs from their properties, which may arrive one at a time.
 
+use std::collections::BTreeMap;
+
 use novacron_model::Bytes;
 use novacron_model::compute::hypervisor::inventory::{
     DiskInfo, HostInfo, HostState, NicInfo, PowerState, VmInfo,
@@ -11,6 +13,7 @@ use crate::xml::Element;
 
 pub(crate) const VM: &str = "VirtualMachine";
 pub(crate) const HOST: &str = "HostSystem";
+pub(crate) const PORT_GROUP: &str = "DistributedVirtualPortgroup";
 pub(crate) const DEVICES: &str = "config.hardware.device";
 
 pub(crate) const VM_PATHS: &[&str] = &[
@@ -69,8 +72,14 @@ impl VmRecord {
         }
     }
 
-    pub fn info(&self) -> VmInfo {
+    /// A NIC has only the ID of its distributed port group, and `port_groups` has the names.
+    pub fn info(&self, port_groups: &BTreeMap<String, String>) -> VmInfo {
         let mut info = self.info.clone();
+        for nic in &mut info.nics {
+            if let Some(name) = port_groups.get(&nic.network) {
+                nic.network.clone_from(name);
+            }
+        }
         // A VM has no configuration while it is being created, or while its files are inaccessible.
         if !self.is_connected || info.cpus == 0 || info.uuid.is_empty() {
             info.power = PowerState::Unknown;

@@ -121,8 +121,7 @@ impl Client {
                 return Error { code: Code::Unavailable, ..error };
             }
             let message = format!("the login as \"{}\" failed: {error}", self.endpoint.user);
-            Error::new(Code::Unauthenticated, message)
-                .hint("correct it with `novacron hypervisor set --password-stdin`")
+            Error::new(Code::Unauthenticated, message).hint("check the user name and the password")
         })?;
         session.cookie = cookie.ok_or_else(|| Error::unavailable("the login gave no session"))?;
         Ok(Arc::new(session))

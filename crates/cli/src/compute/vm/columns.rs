@@ -34,25 +34,25 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("NICs", nics),
     Column::detail("CD-ROM", cdroms),
     Column::detail("Host devices", crate::compute::device_class::of_vm),
-    Column::detail("Preset", |vm| text(&vm.spec.preset)),
+    Column::detail("Preset", |vm| unless_remote(vm, text(&vm.spec.preset))),
     Column::detail("Firmware", firmware),
-    Column::detail("CPU model", hardware::cpu),
+    Column::detail("CPU model", |vm| unless_remote(vm, hardware::cpu(vm))),
     Column::detail("Machine type", hardware::machine_type),
     Column::detail("Hot-plug", hardware::hotplug_limits),
-    Column::detail("TPM", tpm),
+    Column::detail("TPM", |vm| unless_remote(vm, tpm(vm))),
     Column::detail("Boot order", |vm| text(&vm.spec.boot)),
     Column::detail("Groups", |vm| text(&vm.spec.groups)),
     Column::detail("Node selector", node_selector),
-    Column::detail("NUMA", placement::cells),
+    Column::detail("NUMA", |vm| unless_remote(vm, placement::cells(vm))),
     Column::detail("Profile", |vm| text(&vm.spec.profile)),
     Column::detail("In effect", crate::compute::profile::in_effect),
     Column::detail("Not in effect", crate::compute::profile::not_in_effect),
     Column::detail("Protected", |vm| text(&vm.spec.protected)),
     Column::detail("Snapshots", crate::storage::snapshot::facts),
     Column::detail("Notes", |vm| text(&vm.spec.notes)),
-    Column::detail("Restart", |vm| text(&vm.spec.restart)),
+    Column::detail("Restart", |vm| unless_remote(vm, text(&vm.spec.restart))),
     Column::detail("Restarts", restarts),
-    Column::detail("HA", |vm| text(&vm.spec.ha)),
+    Column::detail("HA", |vm| unless_remote(vm, text(&vm.spec.ha))),
     Column::detail("Restart order", ha::order),
     Column::detail("Exit cause", |vm| text(&exit(vm).map(|exit| &exit.cause))),
     Column::detail("Exit detail", |vm| text(&exit(vm).map(|exit| &exit.detail))),
@@ -63,6 +63,11 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::OWNER,
     Column::UID,
 ]);
+
+/// Hides a setting that has no effect on a remote hypervisor.
+fn unless_remote(vm: &Object<Vm>, value: String) -> String {
+    if vm.spec.driver.is_remote() { NONE.to_owned() } else { value }
+}
 
 /// Where the VM is reachable from outside: its first address on a bridge or else its first
 /// forwarded port, followed by the number of further endpoints.

@@ -56,7 +56,7 @@ fn vms_are_unknown_while_the_hypervisor_is_unreachable() {
 
     fixture.simulator.request("/test/expire", &[]).unwrap();
     fixture.run("stop db");
-    assert_eq!(fixture.run("events").matches("is unreachable").count(), 1);
+    assert_eq!(fixture.run("events --all").matches("\"vc1\" is unreachable").count(), 1);
 }
 
 #[test]
@@ -68,7 +68,10 @@ fn another_node_takes_over_from_a_lost_gateway() {
         let args = ["--name", name, "--cluster-listen", &address, "--advertise", &address];
         let mut node = Daemon::stopped(&dir.path().join(name), &args);
         if let Some(first) = nodes.first() {
-            node.add_args(&["--join", first.run(&["cluster", "token", "create"]).trim()]);
+            node.add_args(&[
+                "--join",
+                first.run(&["cluster", "token", "create", "--loopback"]).trim(),
+            ]);
         }
         node.up();
         nodes.push(node);

@@ -88,6 +88,16 @@ fn only_adopted_vms_are_modified_and_outside_changes_stay() {
 }
 
 #[test]
+fn cpu_and_memory_use_are_recorded() {
+    let fixture = Fixture::start(&[]);
+    fixture.run(&format!("hypervisor adopt vc1 {FIRST} --name db"));
+    // The simulator reports 1,147 of 2,294 MHz.
+    let is_half = |cpu: &serde_json::Value| cpu.as_u64().is_some_and(|it| it.abs_diff(500) < 50);
+    let top = fixture.daemon.until(&["top"], "half a CPU", |top| is_half(&top[0]["now"]["cpu"]));
+    assert_eq!(top[0]["now"]["memory"], 24 << 20);
+}
+
+#[test]
 fn tenants_clone_only_templates_and_only_in_allowed_projects() {
     let fixture = Fixture::start(&[]);
     let launch = format!("launch {FIRST} web --driver vsphere --cpus 2 --memory 128MiB");
@@ -109,6 +119,7 @@ fn tenants_clone_only_templates_and_only_in_allowed_projects() {
     assert!(fixture.fails_with(2, other_network).contains("offers no network"));
     fixture.run("hypervisor set vc1 --network DC0_DVPG0");
     fixture.run(other_network);
+    assert!(fixture.run("show x").contains(" on DC0_DVPG0"));
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn the_same_verbs_work_on_a_qemu_vm_a_container_and_a_vsphere_vm() {
             run(&format!("{verb} {name}"));
             assert_eq!(daemon.vm(name)["status"]["state"], state, "{verb} {name}");
         }
-        run(&format!("metrics {name}"));
+        run(&format!("vm metrics {name}"));
         run(&format!("delete {name} --force --unprotect --yes"));
     }
     assert_eq!(daemon.json(&["list"]), json!([]));

@@ -67,12 +67,8 @@ impl ManagedVm<'_> {
                     Some(Failure { action: Action::Delete, generation, order: 0, error });
             }
             (Operation::Resize { live: true, .. }, Err(error)) => {
-                let refusal = |device: &str| RefusedChange {
-                    device: device.to_owned(),
-                    generation,
-                    error: error.clone(),
-                };
-                update.runtime.refused = vec![refusal(layout::CPUS), refusal(layout::MEMORY)];
+                let (device, error) = (layout::SIZE.to_owned(), error.clone());
+                update.runtime.refused = vec![RefusedChange { device, generation, error }];
             }
             (_, Err(error)) => {
                 return self.fail(error.clone(), matches!(operation, Operation::Resize { .. }));
@@ -181,6 +177,10 @@ impl ManagedVm<'_> {
         describe(&mut update, info);
         if (update.spec.cpus, update.spec.memory) == (info.cpus, info.memory) {
             update.runtime.refused.clear();
+        }
+        if let Some(relocation) = &self.vm.status.relocation {
+            let text = format!("VM \"{}\" migrated to node \"{}\"", self.vm.name(), relocation.to);
+            update.event = Some((Level::Info, "vm.migrated", text));
         }
         self.close_requests(&mut update, None);
         self.step(update)
