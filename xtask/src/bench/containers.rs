@@ -14,7 +14,7 @@ use super::daemon::Daemon;
 use super::report::{Report, median};
 use crate::tidy::root;
 
-const ROUNDS: usize = 12;
+const ROUNDS: usize = 9;
 
 pub fn measure(report: &mut Report) -> Result<()> {
     let mut unpack = Command::new(root().join("setup/unpack-debs"));

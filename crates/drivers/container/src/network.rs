@@ -20,6 +20,8 @@ use crate::{ContainerDir, blocking, io_error};
 
 pub(crate) use slirp::{change_forwards, detach, problem};
 
+const DISABLE_IPV6: &str = "/proc/sys/net/ipv6/conf/all/disable_ipv6";
+
 /// The address settings of one NIC.
 struct Link {
     address: Ipv4Addr,
@@ -100,7 +102,12 @@ pub(crate) async fn attach(
     if !commands.is_empty() {
         let path = PathBuf::from(format!("/proc/{pid}/ns/net"));
         let namespace = Namespace::open(&path).map_err(io_error(&path))?;
-        blocking(move || run_ip(&namespace, &commands)).await?;
+        blocking(move || {
+            // Docker disables IPv6. A kernel without it has no such setting.
+            let _ = namespace.enter(|| std::fs::write(DISABLE_IPV6, "0"));
+            run_ip(&namespace, &commands)
+        })
+        .await?;
     }
     Ok(addresses)
 }

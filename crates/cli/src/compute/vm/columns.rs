@@ -35,7 +35,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("CD-ROM", cdroms),
     Column::detail("Host devices", crate::compute::device_class::of_vm),
     Column::detail("Preset", |vm| unless_remote(vm, text(&vm.spec.preset))),
-    Column::detail("Firmware", firmware),
+    Column::detail("Firmware", |vm| unless_container(vm, firmware(vm))),
     Column::detail("CPU model", |vm| unless_remote(vm, hardware::cpu(vm))),
     Column::detail("Machine type", hardware::machine_type),
     Column::detail("Hot-plug", hardware::hotplug_limits),
@@ -67,6 +67,11 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
 /// Hides a setting that has no effect on a remote hypervisor.
 fn unless_remote(vm: &Object<Vm>, value: String) -> String {
     if vm.spec.driver.is_remote() { NONE.to_owned() } else { value }
+}
+
+/// Hides a field that describes virtual hardware.
+fn unless_container(vm: &Object<Vm>, value: String) -> String {
+    if vm.spec.driver.is_container() { String::new() } else { value }
 }
 
 /// Where the VM is reachable from outside: its first address on a bridge or else its first

@@ -244,7 +244,55 @@ fn parameter<'a>(challenge: &'a str, name: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
     use super::*;
+    use crate::image::digest_of;
+
+    /// Responds like Docker Hub: it wants a token, and redirects requests for blobs.
+    fn respond(request: &str, address: &str) -> (String, String) {
+        let digest = format!("sha256:{}", digest_of(b"{}"));
+        let ok = |body: String| ("200 OK".to_owned(), body);
+        if request.starts_with("GET /token?") && request.contains("Basic YTpi") {
+            ok(json!({"token": "good"}).to_string())
+        } else if request.starts_with("GET /storage ") {
+            ok("{}".to_owned())
+        } else if !request.contains("Bearer good") {
+            let challenge = format!("Bearer realm=\"http://{address}/token\",service=\"hub\"");
+            (format!("401 Unauthorized\r\nwww-authenticate: {challenge}"), String::new())
+        } else if request.contains("/manifests/") {
+            ok(json!({"config": {"digest": digest, "size": 2}, "layers": []}).to_string())
+        } else {
+            ("307 Temporary Redirect\r\nlocation: /storage".to_owned(), String::new())
+        }
+    }
+
+    async fn serve(listener: TcpListener, address: String) {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (mut stream, mut request) = (BufReader::new(stream), String::new());
+            while stream.read_line(&mut request).await.unwrap() > 2 {}
+            let (head, body) = respond(&request, &address);
+            let headers = format!("connection: close\r\ncontent-length: {}", body.len());
+            let response = format!("HTTP/1.1 {head}\r\n{headers}\r\n\r\n{body}");
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn credentials_are_exchanged_for_a_token() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(serve(listener, address.clone()));
+        let reference: ImageReference = format!("{address}/app").parse().unwrap();
+        let registries = Registries::new(vec![address]);
+        let alice = RegistryCredentials { username: "a".to_owned(), password: "b".to_owned() };
+        let mut signed_in = registries.open(&reference, Some(alice)).await.unwrap();
+        assert_eq!(signed_in.describe().await.unwrap().0, b"{}");
+        let mut anonymous = registries.open(&reference, None).await.unwrap();
+        assert!(anonymous.describe().await.unwrap_err().message.contains("denied access"));
+    }
 
     #[test]
     fn challenge_parameters_may_contain_commas() {
