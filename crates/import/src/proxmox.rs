@@ -133,7 +133,12 @@ fn machine(settings: &mut Settings<'_>, vm: &mut Definition) -> Result<()> {
     let memory = memory.get("").or_else(|| memory.get("current")).copied().unwrap_or_default();
     vm.memory = bytes("memory", memory, 1 << 20)?;
     let variables = properties(settings.remove("efidisk0").unwrap_or_default());
-    if settings.remove("bios") == Some("ovmf") {
+    let bios = settings.remove("bios").unwrap_or("seabios");
+    if !matches!(bios, "seabios" | "ovmf") {
+        let message = format!("bios must be seabios or ovmf, not \"{}\"", printable(bios));
+        return Err(Error::new(message));
+    }
+    if bios == "ovmf" {
         let is_secure = variables.get("pre-enrolled-keys").is_some_and(|value| *value != "0");
         vm.firmware = if is_secure { Firmware::UefiSecure } else { Firmware::Uefi };
     }

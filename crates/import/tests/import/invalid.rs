@@ -24,6 +24,7 @@ fn errors_name_the_problem() {
         (&VMX.replace("\"efi\"", "\"efi"), "line 7"),
         ("arch: amd64\nmemory: 512\nrootfs: local:1/disk.raw", "LXC container"),
         (&PROXMOX.replace("32G", "32X"), "scsi2 has an invalid size"),
+        (&format!("bios: uefi\n{PROXMOX}"), "bios must be seabios or ovmf"),
         (&OVF.replace("a b.vmdk", "../a.vmdk"), "outside its directory"),
         (&OVF.replace("a b.vmdk", "/srv/a.vmdk"), "outside its directory"),
         (&OVF.replace("disk/os", "disk/none"), "names no disk"),
