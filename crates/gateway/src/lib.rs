@@ -34,6 +34,7 @@ use uuid::Uuid;
 
 pub use metrics::RemoteMetrics;
 use session::Session;
+pub use tls::client_config;
 
 /// The node's lease with the cluster's leader.
 #[async_trait]
@@ -63,7 +64,7 @@ impl Connector {
         };
         let (kind, spec) = (spec.kind, spec.clone());
         // The host's CA certificates are read from disk.
-        let tls = tokio::task::spawn_blocking(move || tls::client_config(&spec)).await;
+        let tls = tokio::task::spawn_blocking(move || client_config(&spec)).await;
         let tls = tls.map_err(|error| Error::internal(error.to_string()))??;
         (self.new_driver)(kind, endpoint, tls)
     }

@@ -14,7 +14,8 @@ use rustls::{
 };
 use sha2::{Digest, Sha256};
 
-pub(crate) fn client_config(spec: &HypervisorSpec) -> Result<ClientConfig> {
+/// Accepts the certificates that the spec trusts.
+pub fn client_config(spec: &HypervisorSpec) -> Result<ClientConfig> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let trust = match &spec.fingerprint {
         Some(fingerprint) => Trust::Pinned(fingerprint.clone()),

@@ -8,6 +8,7 @@ mod devices;
 mod groups;
 mod migration;
 mod post_copy;
+mod remote;
 
 use std::future::Future;
 use std::time::Duration;
@@ -40,6 +41,7 @@ pub use migration::{
     migrated_guest_resumes_on_target, storage_migration_copies_disk,
 };
 pub use post_copy::{post_copy_recovers_from_broken_stream, source_never_resumes_after_post_copy};
+pub use remote::remote_vm_lifecycle;
 
 /// The timeout for each wait; long enough for slow machines.
 const TIMEOUT: Duration = Duration::from_mins(5);

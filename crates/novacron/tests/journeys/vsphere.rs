@@ -1,5 +1,6 @@
 //! Remote hypervisors and the vSphere driver, against the govmomi simulator.
 
+mod contract;
 mod failures;
 mod fixture;
 mod import;
