@@ -146,12 +146,13 @@ fn traffic_outlives_daemons_and_the_gateway() {
 
 #[test]
 fn drift_is_repaired_and_deletion_leaves_nothing() {
-    let mut site = site_with_network();
+    let mut site = Site::start();
     let docker =
         "iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER; iptables -P FORWARD DROP";
     let inventory = "ip -brief link | cut -d' ' -f1; nft list tables; iptables -S";
     let before = ["a", "b", "c"]
         .map(|node| site.lab().shell(node, &format!("{docker}; {inventory}")).unwrap());
+    site.run(&format!("network create app --subnet {SUBNET}"));
     site.run("security-group create web --allow tcp:80");
     let web = site.guest("default", "web", "a", "--security-group web");
     let client = site.guest("default", "client", "b", "");
