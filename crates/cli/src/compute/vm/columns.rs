@@ -34,16 +34,16 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("NICs", nics),
     Column::detail("CD-ROM", cdroms),
     Column::detail("Host devices", crate::compute::device_class::of_vm),
-    Column::detail("Preset", |vm| unless_remote(vm, text(&vm.spec.preset))),
+    Column::detail("Preset", |vm| for_local_machine(vm, text(&vm.spec.preset))),
     Column::detail("Firmware", |vm| unless_container(vm, firmware(vm))),
-    Column::detail("CPU model", |vm| unless_remote(vm, hardware::cpu(vm))),
+    Column::detail("CPU model", |vm| for_local_machine(vm, hardware::cpu(vm))),
     Column::detail("Machine type", hardware::machine_type),
     Column::detail("Hot-plug", hardware::hotplug_limits),
-    Column::detail("TPM", |vm| unless_remote(vm, tpm(vm))),
+    Column::detail("TPM", |vm| for_local_machine(vm, tpm(vm))),
     Column::detail("Boot order", |vm| text(&vm.spec.boot)),
     Column::detail("Groups", |vm| text(&vm.spec.groups)),
     Column::detail("Node selector", node_selector),
-    Column::detail("NUMA", |vm| unless_remote(vm, placement::cells(vm))),
+    Column::detail("NUMA", |vm| for_local_machine(vm, placement::cells(vm))),
     Column::detail("Profile", |vm| text(&vm.spec.profile)),
     Column::detail("In effect", crate::compute::profile::in_effect),
     Column::detail("Not in effect", crate::compute::profile::not_in_effect),
@@ -52,7 +52,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Notes", |vm| text(&vm.spec.notes)),
     Column::detail("Restart", |vm| unless_remote(vm, text(&vm.spec.restart))),
     Column::detail("Restarts", restarts),
-    Column::detail("HA", |vm| unless_remote(vm, text(&vm.spec.ha))),
+    Column::detail("HA", |vm| for_local_machine(vm, text(&vm.spec.ha))),
     Column::detail("Restart order", ha::order),
     Column::detail("Exit cause", |vm| text(&exit(vm).map(|exit| &exit.cause))),
     Column::detail("Exit detail", |vm| text(&exit(vm).map(|exit| &exit.detail))),
@@ -72,6 +72,11 @@ fn unless_remote(vm: &Object<Vm>, value: String) -> String {
 /// Hides a field that describes virtual hardware.
 fn unless_container(vm: &Object<Vm>, value: String) -> String {
     if vm.spec.driver.is_container() { String::new() } else { value }
+}
+
+/// Shows a field only for a virtual machine that a node runs itself.
+fn for_local_machine(vm: &Object<Vm>, value: String) -> String {
+    unless_remote(vm, unless_container(vm, value))
 }
 
 /// Where the VM is reachable from outside: its first address on a bridge or else its first
