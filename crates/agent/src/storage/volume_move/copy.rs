@@ -19,7 +19,7 @@ use novacron_model::task::{Live, step};
 use novacron_model::{Bytes, Error, Pool as PoolKind, Result};
 use novacron_storage::ReceiveMode;
 use novacron_store::object;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{CHECK_INTERVAL, Mover, POLL_INTERVAL};
 use crate::storage::pool::PoolVolumeRequest;
@@ -39,8 +39,14 @@ impl Mover<'_> {
         locks: &mut VolumeLockGuard,
     ) -> Result<Result<()>> {
         let uid = self.volume.meta.uid;
-        self.node.progress.step(uid, WAIT_FOR_VOLUME);
-        let locked = async { Ok(self.node.volume_locks.lock(vec![uid]).await) };
+        let node = self.node;
+        let locked = async {
+            if let Ok(guards) = timeout(CHECK_INTERVAL, node.volume_locks.lock(vec![uid])).await {
+                return Ok(guards);
+            }
+            node.progress.step(uid, WAIT_FOR_VOLUME);
+            Ok(node.volume_locks.lock(vec![uid]).await)
+        };
         match self.while_wanted(locked).await {
             Ok(guards) => *locks = guards,
             Err(error) => return Ok(Err(error)),
@@ -70,7 +76,7 @@ impl Mover<'_> {
     async fn while_wanted<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let mut work = Box::pin(work);
         loop {
-            if let Ok(result) = tokio::time::timeout(CHECK_INTERVAL, &mut work).await {
+            if let Ok(result) = timeout(CHECK_INTERVAL, &mut work).await {
                 return result;
             }
             self.check_wanted(self.guest().await?.is_some())?;
