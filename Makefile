@@ -84,6 +84,7 @@ docs: build ## regenerate docs/reference/ and the console's API types
 bench-models: setup ## score the models on generated series, and on the public data in NOVACRON_DATA
 	@setup/install bench
 	$(CARGO) run --quiet --locked --release --package novacron-ml --example models
+	$(CARGO) run --quiet --locked --release --package novacron-ml --example storage
 
 bench: setup build release bench-models ## run the benchmarks on the release binary; writes docs/benchmarks.md
 	@setup/install bench
