@@ -26,6 +26,12 @@ const NOUN: ResourceKind<BackupKey> = ResourceKind::new(&[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum KeyCommand {
+    /// Generate a key; the first backup also generates the key "default"
+    Create {
+        /// Name of the key
+        #[arg(default_value = DEFAULT)]
+        name: String,
+    },
     /// List the project's backup keys
     List(ListArgs),
     /// Print a key; keep it outside the cluster, because its backups are useless without it
@@ -51,6 +57,13 @@ pub enum KeyCommand {
 
 pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
     match command {
+        KeyCommand::Create { name } => {
+            let response =
+                session.create(&NOUN, &draft(&name, &LabelArgs::default(), &json!({}))).await?;
+            session.report(&format!("{} created", NOUN.display_name(&name)), &response.value)?;
+            warn_if_not_exported(session, &name).await;
+            Ok(())
+        }
         KeyCommand::List(args) => list::list(session, &NOUN, &args).await,
         KeyCommand::Export { name } => {
             let path = NOUN.path(&session.project, &name) + "/export";
