@@ -112,6 +112,10 @@ impl Planning<'_> {
                 archived.push(entry);
                 rule = Rule::Fixed;
             }
+            if rule == Rule::Idle && self.method != Method::Learned {
+                // A baseline cannot foresee a recurring job; its value is only I/O of the past.
+                self.heat[index] = 0.0;
+            }
             let (bytes, heat) = (size_of_volume(volume).0, self.heat[index]);
             items.push(planner::Volume { bytes, heat, store, reach, rule });
             indexes.push(index);

@@ -193,6 +193,17 @@ async fn a_load_that_flips_every_hour_causes_no_thrashing() {
     }
 }
 
+#[tokio::test]
+async fn an_idle_volume_is_demoted_although_its_mean_is_high() {
+    // Only the first hour has I/O.
+    let once = Load(|volume, hour| u32::from(volume == "a" && hour == 500_000) * 900_000);
+    let mut site = Site::new(once, &json!({"idle_after": 4 * 3600}));
+    site.run(4).await;
+    assert_eq!(site.hot(), ["a"]);
+    assert_eq!(site.run(1).await.method, "LFU");
+    assert_eq!(site.moves()[0].reason, "idle: no I/O for 4 h");
+}
+
 #[test]
 fn invalid_policies_are_rejected() {
     for (spec, field) in [
