@@ -4,17 +4,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use async_trait::async_trait;
 use novacron_analytics::tiering::{Context, HistoryCache, evaluate};
 use novacron_cluster::service::{NodeService, OnFailure, from_fn};
 use novacron_control::commit_error;
 use novacron_control::storage::tiering;
+use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
 use novacron_model::monitoring::query::MetricsQuery;
+use novacron_model::storage::tiering::{DAY, TieringMoveState};
 use novacron_model::{Object, Result, TieringPolicy, Time};
 use novacron_raft::RaftStore;
 use novacron_store::{CommitError, Store, object};
 use tokio::time::sleep;
 use uuid::Uuid;
 
+use crate::metrics::LeaderFlag;
 use crate::server::{Node, Role};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,11 +28,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 struct Tiering {
     store: Arc<RaftStore>,
     metrics: Arc<dyn MetricsQuery>,
+    is_leader: LeaderFlag,
 }
 
 pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
     let Role::Replica { store, .. } = &node.role else { return None };
-    let tiering = Tiering { store: store.clone(), metrics: node.metrics.query() };
+    let (metrics, is_leader) = (node.metrics.query(), node.metrics.leader_flag());
+    let tiering = Tiering { store: store.clone(), metrics, is_leader };
+    node.metrics.register(Arc::new(tiering.clone()));
     Some(from_fn("tiering", OnFailure::Restart, tiering, |tiering, stop| async move {
         stop.run_until_cancelled(Box::pin(tiering.run_while_leading())).await;
         Ok(())
@@ -37,6 +44,28 @@ pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
 
 fn now() -> Time {
     Time(i64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(i64::MAX))
+}
+
+#[async_trait]
+impl MetricSource for Tiering {
+    async fn collect(&self, out: &mut Scrape) {
+        if !(self.is_leader)() {
+            return;
+        }
+        let time = now();
+        for policy in object::list::<TieringPolicy>(&self.store.snapshot(), None) {
+            let labels = [("policy", policy.name())];
+            let help = "Bytes that count against the daily budget.";
+            let spent = float(policy.status.spent(time).0);
+            out.gauge("novacron_tiering_moved_bytes", help, &labels, spent);
+            let failed = policy.status.moves.iter().filter(|entry| {
+                entry.state == TieringMoveState::Failed
+                    && entry.finished.is_some_and(|end| time < end.plus(DAY))
+            });
+            let help = "Moves that failed in the last 24 hours.";
+            out.gauge("novacron_tiering_failed_moves", help, &labels, float(failed.count() as u64));
+        }
+    }
 }
 
 impl Tiering {
