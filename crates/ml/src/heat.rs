@@ -24,6 +24,7 @@ const SHARED_DECAY: f64 = 0.9;
 /// Lets an estimate recover after a time in which it was useless.
 const WEIGHT_MIN: f64 = 0.005;
 const SCORE_DECAY: f64 = 0.98;
+const SCORED_STEPS: usize = 200;
 /// Methods are scored by the I/O outside their top fifth of the volumes.
 const SCORED_SHARE: f64 = 0.2;
 
@@ -207,6 +208,19 @@ impl HeatModel {
     /// Adds one step: the operations of each volume, or NaN for one that does not exist yet.
     pub fn observe(&mut self, counts: &[f64]) {
         self.score(counts);
+        self.learn(counts);
+    }
+
+    /// Adds the step at `position` of a history of [`HISTORY`] steps. Old steps are not scored,
+    /// which saves time, because their scores would have decayed.
+    pub fn replay(&mut self, position: usize, counts: &[f64]) {
+        if position + SCORED_STEPS >= HISTORY {
+            self.score(counts);
+        }
+        self.learn(counts);
+    }
+
+    fn learn(&mut self, counts: &[f64]) {
         self.shared.decay(SHARED_DECAY);
         for (volume, count) in self.volumes.iter_mut().zip(counts) {
             if volume.age > 0 || !count.is_nan() {

@@ -171,7 +171,7 @@ impl IoHistory {
             row.extend(self.counts.iter().zip(&self.first).map(|(counts, first)| {
                 if position < *first { f64::NAN } else { f64::from(counts[position].max(0.0)) }
             }));
-            model.observe(&row);
+            model.replay(position, &row);
         }
         model
     }

@@ -164,8 +164,8 @@ pub fn cost() {
         let load = seasonal(&mut random, count, HISTORY, (7, 70.0));
         let start = Instant::now();
         let mut model = HeatModel::new(count, HOUR);
-        for counts in &load {
-            model.observe(counts);
+        for (position, counts) in load.iter().enumerate() {
+            model.replay(position, counts);
         }
         let (heat, learning) = (model.predict(model.method()), start.elapsed());
         let volume = |heat: &f64| Volume {
