@@ -233,8 +233,12 @@ fn choose_target(
         let reason = |reason| refused(vm, &format!("cannot migrate: {reason}"));
         return scheduler::choose(state, vm, constraints, None).map_err(reason);
     };
-    if object::get::<Node>(state, None, name.as_str())?.is_none() {
+    let Some(target) = object::get::<Node>(state, None, name.as_str())? else {
         return Err(Error::not_found(Node::KIND, name.as_str()).at("to"));
+    };
+    if let Some(remote) = target.status.remote {
+        let reason = format!("cannot migrate to a host of hypervisor \"{}\"", remote.hypervisor);
+        return Err(refused(vm, &reason).at("to"));
     }
     scheduler::choose(state, vm, constraints, Some(name)).map_err(|reason| {
         let error = refused(vm, &format!("cannot migrate to node \"{name}\": {reason}"));
