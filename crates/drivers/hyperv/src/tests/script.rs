@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use async_trait::async_trait;
+use novacron_driver::contract::remote_vm_lifecycle;
 use novacron_driver::remote::{NewVm, PowerAction, RemoteHypervisor};
+use novacron_model::compute::driver::Driver;
 use novacron_model::compute::hypervisor::inventory::PowerState;
 use novacron_model::compute::vm::Firmware;
 use novacron_model::{Bytes, Code, MilliCpu, Result};
@@ -93,6 +95,13 @@ fn existing_vm(number: u8, name: &str, state: &str) -> Value {
         "Id": id(number), "Name": name, "State": state, "Generation": 2, "SecureBoot": "On",
         "ProcessorCount": 1, "MemoryStartup": 1 << 30,
     })
+}
+
+#[tokio::test]
+#[ignore = "needs pwsh"]
+async fn the_contract_of_remote_drivers_holds() {
+    let host = Host::new();
+    remote_vm_lifecycle(&host.driver, Driver::Hyperv).await;
 }
 
 #[tokio::test]

@@ -103,7 +103,7 @@ impl Response {
                 local.clone_into(&mut self.fault.get_or_insert_default().subcode);
             }
             ("Reason", "Text", _) => {
-                text.clone_into(&mut self.fault.get_or_insert_default().reason)
+                text.clone_into(&mut self.fault.get_or_insert_default().reason);
             }
             ("WSManFault" | "MSFT_WmiError", "Message", _) | ("Body", "Fault", _) => {
                 let fault = self.fault.get_or_insert_default();
