@@ -8,7 +8,7 @@ use novacron_model::storage::archive::{
 };
 use novacron_model::task::step;
 use novacron_model::{Bytes, Error, Name, Object, Result, Volume, key};
-use novacron_store::{Key, Snapshot};
+use novacron_store::{Key, Snapshot, object};
 
 use super::bitmaps::Base;
 use super::{
@@ -19,6 +19,7 @@ use crate::report;
 
 /// The field of a manifest's metadata that distinguishes an archive from a VM's backup.
 const MARKER: &str = "archived_volume";
+const DATA: &str = "data";
 
 pub(super) fn is_archive(manifest: &Manifest) -> bool {
     manifest.metadata.get(MARKER).is_some()
@@ -67,7 +68,14 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
     let state = node.store.snapshot();
     let mut txn = report::section(&state, key, PROGRESS, &progress)?;
     if progress.step == ArchiveStep::Released {
-        txn = txn.delete(key::section(key.as_str(), "data"));
+        txn = txn.delete(key::section(key.as_str(), DATA));
+    } else if progress.step == ArchiveStep::Discarded
+        && let Some(mut data) = volume.status.data.clone()
+    {
+        // A recall fills the volume after its first report.
+        let pool = node.pool(&state, volume.spec.pool.as_str()).await?;
+        data.used = pool.volumes().volume_used(uid).await?;
+        object::put_section(&mut txn, &state, key.as_str(), DATA, &data, Vec::new())?;
     }
     commit(node, &state, key, txn).await
 }

@@ -77,6 +77,7 @@ fn a_detached_volume_survives_kills_and_a_lost_repository() {
         assert_same(&volume_content(&daemon, "data"), &content, format);
 
         daemon.until(&SHOW, "recalled", |volume| volume["status"]["archive"].is_null());
+        assert!(daemon.json(&SHOW)["status"]["data"]["used"].as_u64() > Some(1 << 20));
         daemon.run(&["volume", "archive", "data"]);
         daemon.run(&["volume", "delete", "data", "--yes"]);
     }
