@@ -189,7 +189,7 @@ impl Record {
 
     pub fn set_container(&mut self) {
         self.kind = ImageKind::Container;
-        self.set_format(ImageFormat::Oci);
+        (self.source, self.newer_source) = (None, Some(ImageFormat::Oci));
     }
 
     pub fn write(&self, dir: &Path) -> Result<()> {

@@ -49,7 +49,7 @@ fn tested_against(driver: Driver) -> &'static str {
     match driver {
         Driver::Qemu => "QEMU 7.2 and 10.0",
 
-        Driver::Containerd => "Debian 12's containerd 1.6 with cgroup v1",
+        Driver::Containerd => "Debian 12's containerd 1.6 and registry 2.8, with cgroup v1",
 
         Driver::Docker => "Debian 12's Docker 20.10 with cgroup v1",
 
