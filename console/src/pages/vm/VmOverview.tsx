@@ -33,6 +33,8 @@ export function VmOverview({ vm }: { vm: Vm }) {
 
 const UNKNOWN = { Network: 'Traffic on user networks is not measured.' }
 const CAUSES = { guest: 'guest shutdown', requested: 'stop requested', crash: 'crash', host_boot: 'host reboot', lease: 'node lease expired' }
+/** Details that a VM on a remote hypervisor does not have. */
+const LOCAL_ONLY = ['Image', 'Guest', 'Uptime', 'Restart']
 
 function DetailsPanel({ vm }: { vm: Vm }) {
   const now = useNow()
@@ -57,7 +59,7 @@ function DetailsPanel({ vm }: { vm: Vm }) {
   if (runtime?.exit?.detail) details.push(['Exit detail', <code key="detail" className="font-mono text-[13px]">{runtime.exit.detail}</code>])
   return (
     <Panel title="Details">
-      <DetailList details={details} />
+      <DetailList details={vm.spec.remote ? details.filter(([label]) => !LOCAL_ONLY.includes(label)) : details} />
     </Panel>
   )
 }

@@ -35,6 +35,8 @@ const TABS: [string, string][] = [
 const TAB_NEEDS: Record<string, Capability> = { serial: 'console', screen: 'screen', snapshots: 'snapshots', backups: 'backups', logs: 'logs' }
 
 function hasTab(vm: Vm, tab: string): boolean {
+  // The scheduler and placement groups do not apply on a remote hypervisor.
+  if (tab === 'placement' && vm.spec.remote) return false
   const needed = TAB_NEEDS[tab]
   return !needed || supports(vm, needed)
 }
