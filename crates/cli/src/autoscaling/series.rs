@@ -46,6 +46,11 @@ pub fn parse(text: &str, column: Option<&str>, step: Option<Seconds>) -> Result<
         let field = |position: usize| {
             row.get(position).copied().ok_or_else(|| format!("line {number} has too few columns"))
         };
+        if !header.is_empty() && row.iter().skip(header.len()).any(|field| !field.is_empty()) {
+            return Err(format!(
+                "line {number} has more columns than the header; write numbers without commas"
+            ));
+        }
         let load =
             value(field(position)?).map_err(|problem| format!("line {number}: {problem}"))?;
         if let Some(times) = times {
@@ -85,13 +90,18 @@ fn from_json(text: &str) -> Result<Vec<(Time, Option<f64>)>, String> {
 
 fn fields(line: &str) -> Vec<&str> {
     let separator = [';', '\t', ','].into_iter().find(|it| line.contains(*it)).unwrap_or(' ');
-    let fields = line.split(separator).filter(|field| separator != ' ' || !field.is_empty());
+    let mut is_quoted = false;
+    let fields = line.split(move |character: char| {
+        is_quoted ^= character == '"';
+        character == separator && !is_quoted
+    });
+    let fields = fields.filter(|field| separator != ' ' || !field.is_empty());
     fields.map(|field| field.trim().trim_matches('"')).collect()
 }
 
 /// An empty field and a value that is not finite are gaps.
 fn value(field: &str) -> Result<Option<f64>, String> {
-    if ["", "null", "na"].iter().any(|gap| field.eq_ignore_ascii_case(gap)) {
+    if ["", "null", "na", "n/a"].iter().any(|gap| field.eq_ignore_ascii_case(gap)) {
         return Ok(None);
     }
     let number =
@@ -178,6 +188,8 @@ mod tests {
         assert_eq!(problem("load\n"), "the series has a header but no values");
         assert_eq!(problem("1\n2\nmany\n"), "line 3: \"many\" is not a number");
         assert!(problem("time,load\n01.01.2026 00:10,1\n").contains("is not a time"));
+        assert_eq!(problem("time,load\n0,\"1,200.5\"\n"), "line 2: \"1,200.5\" is not a number");
+        assert!(problem("time,load\n0,1,200.5\n").contains("line 2 has more columns"));
         assert!(problem("0,1\n1,1\n2,1\n99999999,1\n").contains("--resolution"));
     }
 }
