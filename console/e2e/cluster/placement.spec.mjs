@@ -27,7 +27,7 @@ const heading = (text) => main().getByRole('heading', { name: text }).waitFor()
 
 test('the quorum page summarizes the failure tolerance', async () => {
   await page.goto(`${server.base}/nodes`)
-  await navigate(page, 'Quorum')
+  await navigate(page, 'Nodes', 'Quorum')
   await heading('One node; add two more (or one and a witness) to survive the loss of one.')
   assert.equal(await main().locator('tr[data-member]').count(), 1)
 })

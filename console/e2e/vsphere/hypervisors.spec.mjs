@@ -21,7 +21,7 @@ after(async () => {
 })
 
 test('a hypervisor is added, and a VM is adopted, migrated and released', async () => {
-  await navigate(page, 'Hypervisors')
+  await navigate(page, 'Nodes', 'Hypervisors')
   await page.getByRole('button', { name: 'Add a hypervisor' }).click()
   for (const [label, value] of Object.entries({ Name: 'vc1', URL: url, User: 'admin', Password: 'secret', 'Certificate fingerprint': fingerprint }))
     await page.getByLabel(label, { exact: true }).fill(value)

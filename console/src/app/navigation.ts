@@ -1,11 +1,7 @@
 // The console's pages, grouped as the sidebar shows them. The sidebar, tabs, search and keyboard shortcuts all read this table.
 import {
-  Activity, Archive, Boxes, CircleGauge, Cpu, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, Zap, type LucideIcon,
-  Bell, ChartLine,
-  Globe, Shield,
-  Split,
-  Cloud,
-  Scaling, TrendingUp,
+  Activity, Archive, Bell, ChartLine, CircleGauge, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scaling, Server, Settings, Split, TrendingUp, Users,
+  type LucideIcon,
 } from 'lucide-react'
 
 export interface NavPage {
@@ -50,9 +46,11 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
         { to: `${base}/scaling-groups`, label: 'Scaling groups', keywords: 'autoscaling warm pool rollout' },
         { to: `${base}/templates`, label: 'Templates', keywords: 'versions' },
       ]),
-      single(Group, { to: `${base}/groups`, label: 'Placement groups', key: 'g', keywords: 'anti-affinity affinity' }),
-      single(Zap, { to: '/profiles', label: 'Performance profiles', system: true, keywords: 'tuning huge pages io_uring ksm' }),
-      single(Cpu, { to: '/device-classes', label: 'Device classes', system: true, keywords: 'gpu pci usb passthrough vfio sr-iov' }),
+      tabs('Groups and profiles', Group, [
+        { to: `${base}/groups`, label: 'Placement groups', key: 'g', keywords: 'anti-affinity affinity' },
+        { to: '/profiles', label: 'Performance profiles', system: true, keywords: 'tuning huge pages io_uring ksm' },
+        { to: '/device-classes', label: 'Device classes', system: true, keywords: 'gpu pci usb passthrough vfio sr-iov' },
+      ]),
     ),
     group(
       'Storage',
@@ -74,9 +72,7 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
       tabs('Networks', Network, [
         { to: `${base}/networks`, label: 'Networks', key: 'w', keywords: 'bridges nat subnets vlan vxlan' },
         { to: `${base}/topology`, label: 'Topology', keywords: 'diagram connectivity check ports addresses' },
-      ]),
-      single(Shield, { to: `${base}/security-groups`, label: 'Security groups', keywords: 'firewall rules' }),
-      tabs('Floating IPs', Globe, [
+        { to: `${base}/security-groups`, label: 'Security groups', keywords: 'firewall rules' },
         { to: `${base}/floating-ips`, label: 'Floating IPs', keywords: 'public elastic addresses port forwards' },
         { to: '/address-pools', label: 'Address pools', system: true, keywords: 'ranges ipam' },
       ]),
@@ -116,10 +112,12 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
     ),
     group(
       'Cluster',
-      single(Server, { to: '/nodes', label: 'Nodes', key: 'n', system: true, keywords: 'hosts hypervisors drain maintenance fence metrics' }),
-      single(Cloud, { to: '/hypervisors', label: 'Hypervisors', system: true, keywords: 'vmware vsphere vcenter esxi hyper-v adopt' }),
-      single(Boxes, { to: '/cluster', label: 'Quorum', system: true, keywords: 'high availability ha raft members voters upgrade' }),
-      single(Scale, { to: '/placement', label: 'Scheduler', system: true, keywords: 'placement rebalance balance' }),
+      tabs('Nodes', Server, [
+        { to: '/nodes', label: 'Nodes', key: 'n', system: true, keywords: 'hosts drain maintenance fence metrics' },
+        { to: '/hypervisors', label: 'Hypervisors', system: true, keywords: 'vmware vsphere vcenter esxi hyper-v adopt' },
+        { to: '/cluster', label: 'Quorum', system: true, keywords: 'high availability ha raft members voters upgrade' },
+        { to: '/placement', label: 'Scheduler', system: true, keywords: 'placement rebalance balance' },
+      ]),
     ),
     group(
       'Administration',

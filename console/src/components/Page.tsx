@@ -11,9 +11,11 @@ interface Props {
   children: ReactNode
   /** The page scrolls inside its own parts (tables, terminals) instead of as a whole. */
   fill?: boolean
+  /** The page shows one object with its own tabs, in place of those of its sidebar entry. */
+  ownTabs?: boolean
 }
 
-export function Page({ title, extra, actions, children, fill }: Props) {
+export function Page({ title, extra, actions, children, fill, ownTabs }: Props) {
   const heading = useRef<HTMLHeadingElement>(null)
   useEffect(() => {
     document.title = `${title} – NovaCron`
@@ -29,7 +31,7 @@ export function Page({ title, extra, actions, children, fill }: Props) {
         {extra}
         {actions && <div className="ml-auto flex flex-wrap items-center gap-2">{actions}</div>}
       </header>
-      <SectionTabs />
+      {!ownTabs && <SectionTabs />}
       {children}
     </div>
   )

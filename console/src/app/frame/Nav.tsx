@@ -13,11 +13,11 @@ function NavGroups({ onNavigate }: { onNavigate?: () => void }) {
   const current = useCurrentPage().entry?.label
   return useNavigation().map((group) => (
     <div key={group.label ?? ''} role="group" aria-label={group.label}>
-      {group.label && <p className="mt-2.5 mb-0.5 px-2.5 text-xs font-medium text-dim" aria-hidden="true">{group.label}</p>}
+      {group.label && <p className="mt-2 mb-0.5 px-2.5 text-xs font-medium text-dim" aria-hidden="true">{group.label}</p>}
       {group.entries.map((entry) => (
         <Link
           key={entry.label} to={entry.to} onClick={onNavigate} activeOptions={EXACT} aria-current={entry.label === current ? 'page' : undefined}
-          className={`flex h-8 items-center gap-2.5 rounded-md px-2.5 whitespace-nowrap ${entry.label === current ? 'bg-accent-soft font-medium text-accent' : 'hover:bg-hover'}`}
+          className={`flex h-8 items-center gap-2.5 rounded-md px-2.5 whitespace-nowrap md:h-7 ${entry.label === current ? 'bg-accent-soft font-medium text-accent' : 'hover:bg-hover'}`}
         >
           <entry.icon size={16} className={`shrink-0 ${entry.label === current ? '' : 'text-dim'}`} aria-hidden="true" />
           {entry.label}

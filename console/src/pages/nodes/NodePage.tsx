@@ -30,7 +30,7 @@ export function NodePage() {
   const query = useObject('node', '', name)
   return (
     <Page
-      title={name} fill={FULL_HEIGHT_TABS.includes(tab)} extra={query.data && <StateMark state={query.data.status.state} />}
+      title={name} ownTabs fill={FULL_HEIGHT_TABS.includes(tab)} extra={query.data && <StateMark state={query.data.status.state} />}
       actions={query.data && !query.data.status.remote && <NodeActions node={query.data} />}
     >
       <Loaded query={query}>
