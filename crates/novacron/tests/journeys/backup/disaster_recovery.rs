@@ -74,7 +74,7 @@ fn a_second_cluster_tests_and_fails_over_from_the_replica_and_a_third_takes_the_
 
     second.run(&["dr", "failover", "shop"]);
     assert_eq!(second.vm("web")["spec"]["nics"][0]["network"], "standby");
-    second.run(&["stop", "db", "web", "--force", "--yes"]);
+    second.run(&["stop", "db", "web", "--force", "--yes", "--timeout", "1s"]);
     assert_same(&volume_content(&second, "db-root"), &bootable_disk("db"), "after the failover");
 
     second.run(&["backup", "create", "db", "--name", "final"]);
