@@ -37,8 +37,8 @@ export function healthy({ status: { targets } }: LoadBalancer): string {
 const COLUMNS: Column<LoadBalancer>[] = [
   { id: 'name', title: 'Name', narrow: true, sort: ({ meta }) => meta.name, cell: (balancer) => <PageLink to={href(balancer)}>{balancer.meta.name}</PageLink> },
   { id: 'state', title: 'State', width: '8rem', narrow: true, sort: ({ status }) => status.state, cell: ({ status }) => <StateMark state={status.state} title={status.reason} /> },
-  { id: 'address', title: 'Address', width: '11rem', cell: ({ status }): ReactNode => status.placement?.host || <Dash /> },
-  { id: 'listeners', title: 'Listeners', width: '14rem', cell: listeners },
+  { id: 'address', title: 'Address', width: '9rem', cell: ({ status }): ReactNode => status.placement?.host || <Dash /> },
+  { id: 'listeners', title: 'Listeners', width: '11rem', cell: listeners },
   { id: 'node', title: 'Node', width: '8rem', cell: ({ status }): ReactNode => status.placement?.node ?? <Dash /> },
   { id: 'healthy', title: 'Healthy', width: '6rem', right: true, narrow: true, cell: healthy },
   ageColumn(),

@@ -28,10 +28,10 @@ function columns(edit: (floating: FloatingIp) => void): Column<FloatingIp>[] {
   return [
     nameColumn(),
     { id: 'address', title: 'Address', width: '9rem', narrow: true, sort: (ip) => ip.spec.address ?? '', cell: (ip) => <CopyText text={ip.spec.address ?? ''} /> },
-    { id: 'target', title: 'Attached to', width: '12rem', sort: targetText, cell: (ip) => targetText(ip) || <Dash /> },
-    { id: 'forwards', title: 'Forwards', width: '14rem', cell: (ip) => ip.spec.forwards.map(forwardText).join(', ') || <Dash /> },
-    { id: 'network', title: 'Network', width: '8rem', cell: (ip) => ip.status.binding?.network ?? <Dash /> },
-    { id: 'pool', title: 'Pool', width: '7rem', sort: (ip) => ip.spec.pool ?? '', cell: (ip) => ip.spec.pool },
+    { id: 'target', title: 'Attached to', width: '10rem', sort: targetText, cell: (ip) => targetText(ip) || <Dash /> },
+    { id: 'forwards', title: 'Forwards', width: '10rem', cell: (ip) => ip.spec.forwards.map(forwardText).join(', ') || <Dash /> },
+    { id: 'network', title: 'Network', width: '7rem', cell: (ip) => ip.status.binding?.network ?? <Dash /> },
+    { id: 'pool', title: 'Pool', width: '6rem', sort: (ip) => ip.spec.pool ?? '', cell: (ip) => ip.spec.pool },
     ageColumn(),
     {
       id: 'actions', title: '', width: '5rem', narrow: true, right: true,

@@ -41,8 +41,8 @@ function columns(vms: Vm[]): Column<Network>[] {
     { id: 'state', title: 'State', width: '7.5rem', narrow: true, cell: (network) => <StateMark state={network.status.state} title={network.status.reason} /> },
     { id: 'kind', title: 'Kind', width: '6rem', sort: (network) => network.spec.kind, cell: (network) => network.spec.kind },
     { id: 'subnet', title: 'Subnet', width: '9rem', sort: (network) => network.spec.subnet ?? '', cell: (network) => network.spec.subnet ?? <Dash /> },
-    { id: 'bridge', title: 'Bridge', width: '9rem', sort: (network) => network.spec.bridge ?? '', cell: ({ spec }) => (spec.vlan ? `${spec.bridge}, VLAN ${spec.vlan}` : (spec.bridge ?? <Dash />)) },
-    { id: 'ready', title: 'Nodes ready', width: '20rem', sort: (network) => network.status.state, cell: (network) => <NodesReady network={network} /> },
+    { id: 'bridge', title: 'Bridge', width: '8rem', sort: (network) => network.spec.bridge ?? '', cell: ({ spec }) => (spec.vlan ? `${spec.bridge}, VLAN ${spec.vlan}` : (spec.bridge ?? <Dash />)) },
+    { id: 'ready', title: 'Nodes ready', width: '10rem', sort: (network) => network.status.state, cell: (network) => <NodesReady network={network} /> },
     { id: 'nics', title: 'NICs', width: '5rem', right: true, narrow: true, sort: (network) => nicsOn(network, vms), cell: (network) => nicsOn(network, vms) },
     ageColumn(),
     {

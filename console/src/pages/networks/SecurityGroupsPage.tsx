@@ -28,9 +28,9 @@ function columns(ports: Port[], edit: (group: SecurityGroup) => void): Column<Se
   const members = (group: SecurityGroup) => ports.filter((port) => port.spec.security_groups.includes(group.meta.name)).map((port) => port.spec.vm).sort().join(', ')
   return [
     nameColumn(),
-    { id: 'ingress', title: 'Ingress', width: '22rem', cell: (group) => <Rules text={rulesOf(group, 'ingress')} otherwise="only replies" /> },
-    { id: 'egress', title: 'Egress', width: '15rem', cell: (group) => <Rules text={rulesOf(group, 'egress')} otherwise="everything" /> },
-    { id: 'vms', title: 'VMs', width: '12rem', narrow: true, sort: members, cell: (group) => members(group) || <Dash /> },
+    { id: 'ingress', title: 'Ingress', width: '18rem', cell: (group) => <Rules text={rulesOf(group, 'ingress')} otherwise="only replies" /> },
+    { id: 'egress', title: 'Egress', width: '11rem', cell: (group) => <Rules text={rulesOf(group, 'egress')} otherwise="everything" /> },
+    { id: 'vms', title: 'VMs', width: '9rem', narrow: true, sort: members, cell: (group) => members(group) || <Dash /> },
     ageColumn(),
     {
       id: 'actions', title: '', width: '5rem', narrow: true, right: true,
