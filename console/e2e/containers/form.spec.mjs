@@ -18,14 +18,16 @@ test('the form creates a container and shows the same command line', async () =>
   await page.goto(`${server.base}/p/default/vms`)
   await page.getByRole('button', { name: 'Run a container' }).click()
   const dialog = page.getByRole('dialog')
-  const fields = { Image: 'localhost:1/web', Name: 'web', Environment: 'GREETING=hello world', Volumes: 'data:/srv:64MiB', Command: 'serve\n--verbose' }
+  // The test's own server, which is no registry.
+  const image = `${new URL(server.base).host}/web`
+  const fields = { Image: image, Name: 'web', Environment: 'GREETING=hello world', Volumes: 'data:/srv:64MiB', Command: 'serve\n--verbose' }
   for (const [label, value] of Object.entries(fields)) await dialog.getByLabel(label, { exact: true }).fill(value)
   assert.match((await dialog.innerText()).replace(/[\s\\]+/g, ' '), /--env 'GREETING=hello world' --mount data:\/srv:64MiB -- serve --verbose/)
   await saveScreenshot(page, 'container-form')
   await dialog.getByRole('button', { name: 'Run', exact: true }).click()
   await page.getByRole('navigation', { name: 'VM' }).waitFor()
   assert.deepEqual((await read()).spec.container, {
-    image: 'localhost:1/web:latest', command: ['serve', '--verbose'], env: ['GREETING=hello world'], mounts: [{ disk: 'data', path: '/srv' }],
+    image: `${image}:latest`, command: ['serve', '--verbose'], env: ['GREETING=hello world'], mounts: [{ disk: 'data', path: '/srv' }],
   })
 })
 

@@ -30,8 +30,8 @@ export function Banner() {
 }
 
 function withoutKvm(nodes: Node[]): boolean {
-  const drivers = nodes.flatMap((node) => node.status.report?.hypervisors ?? [])
-  return drivers.length > 0 && drivers.every((driver) => driver.accelerator !== 'kvm' && driver.driver !== 'xen')
+  const drivers = nodes.flatMap((node) => node.status.report?.hypervisors ?? []).filter(({ driver }) => driver === 'qemu' || driver === 'sim')
+  return drivers.length > 0 && drivers.every((driver) => driver.accelerator !== 'kvm')
 }
 
 const TIMEOUT_MS = 1500

@@ -62,5 +62,5 @@ const ACCELERATOR_LABELS: Record<string, string> = { kvm: 'KVM', tcg: 'TCG', sim
 export function acceleratorOf(node: Node): string {
   if (node.status.remote) return node.status.remote.driver
   const drivers = node.status.report?.hypervisors ?? []
-  return drivers.map((driver) => ACCELERATOR_LABELS[driver.accelerator] ?? driver.accelerator).join(', ')
+  return drivers.map((driver) => ACCELERATOR_LABELS[driver.accelerator] ?? (driver.accelerator === 'native' ? driver.driver : driver.accelerator)).join(', ')
 }

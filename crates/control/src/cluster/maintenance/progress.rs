@@ -130,6 +130,7 @@ fn drain_statuses(state: &Snapshot, name: &str, now: Time) -> Vec<(Object<Vm>, D
             (None, Some(failure)) => DrainStatus::Retrying(failure.why),
             (None, None) => match requests::dry_run_move(state, &vm, None, now) {
                 Ok(_) => DrainStatus::Queued,
+                Err(error) if !vm.spec.driver.is_qemu() => DrainStatus::Blocked(error.message),
                 Err(error) => DrainStatus::Blocked(reasons.describe(vm.meta.uid, &error)),
             },
         };
