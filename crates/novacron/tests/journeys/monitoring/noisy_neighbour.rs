@@ -15,16 +15,18 @@ const STEADY_LOAD: &str =
 /// Ends by itself, because it leaves little of that CPU to the rest of the machine.
 const FULL_LOAD: &str = "while :; do :; done & sleep 45; kill $!";
 
-/// Puts a guest on the first CPU with real-time priority, so that only the other guest delays it.
-/// QEMU's main thread comes first, because it serves the metrics.
-fn confine(node: &Daemon, vm: &str) {
+/// Puts a guest on the first CPU, with a priority above the machine's other work. A nice value
+/// counts only within a scheduling group, so the guest leaves its CPU cgroup and its session's
+/// autogroup gets the value.
+fn confine(node: &Daemon, vm: &str, nice: &str) {
     let pid = pid_of(&node.vm(vm)).to_string();
-    // With cgroup version 1, a guest's own cgroup has no real-time budget.
-    let script = "root=/sys/fs/cgroup/cpu/cgroup.procs; [ ! -e $root ] || echo $0 > $root; \
-                  taskset -a -c -p 0 $0 && chrt -a -r -p 1 $0 && chrt -r -p 2 $0";
+    let script = "set -e; taskset -a -c -p 0 $0; root=/sys/fs/cgroup/cpu/cgroup.procs; \
+                  if [ -e $root ]; then echo $0 > $root; fi; \
+                  if [ -e /proc/$0/autogroup ]; then echo $1 > /proc/$0/autogroup; \
+                  else renice -n $1 -p $(ls /proc/$0/task); fi";
     // The commands fail if one of QEMU's threads exits meanwhile.
     eventually("the guest's priority", || {
-        Command::new("sh").args(["-c", script, &pid]).output().unwrap().status.success()
+        Command::new("sh").args(["-c", script, &pid, nice]).output().unwrap().status.success()
     });
 }
 
@@ -53,9 +55,9 @@ fn a_noisy_neighbour_is_named_in_a_webhook_and_stays_in_the_charts() {
     client.import_micro();
     let timing = ["--group-wait", "0s", "--group-interval", "1s"];
     client.run(&[&["alert-route", "create", "ops", "--webhook", &hook.url], &timing[..]].concat());
-    for vm in ["hog", "db"] {
+    for (vm, nice) in [("hog", "-20"), ("db", "-15")] {
         client.run(&["launch", "micro", vm, "--cpus", "1", "--memory", "256MiB", "--zone", "far"]);
-        confine(&client, vm);
+        confine(&client, vm, nice);
         client.sh(vm, "true");
     }
     run_in_background(&client, "db", STEADY_LOAD);
