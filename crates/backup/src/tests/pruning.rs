@@ -111,6 +111,12 @@ async fn marked_packs_stay_for_the_grace_period() {
     assert_eq!(namespace.usage().await.unwrap(), 0);
 }
 
+/// A failed operation releases its lease in a separate task, which runs when the test yields.
+async fn assert_leases_released(storage: &Memory) {
+    tokio::task::yield_now().await;
+    assert_eq!(storage.paths("/sessions/"), Vec::<String>::new());
+}
+
 #[tokio::test]
 async fn a_nearly_full_repository_is_repacked_over_several_runs() {
     let (storage, namespace) = empty().await;
@@ -122,6 +128,7 @@ async fn a_nearly_full_repository_is_repacked_over_several_runs() {
 
     *storage.capacity.lock().unwrap() = Some(91 * CHUNK);
     assert!(matches!(namespace.prune(&no_grace()).await, Err(Error::Full(_))));
+    assert_leases_released(&storage).await;
     *storage.capacity.lock().unwrap() = Some(104 * CHUNK);
     for _ in 0..3 {
         namespace.prune(&no_grace()).await.unwrap();
@@ -137,6 +144,7 @@ async fn a_backup_that_did_not_fit_does_not_block_prune() {
     let used = storage.objects().values().map(|(data, _)| data.len()).sum();
     *storage.capacity.lock().unwrap() = Some(used);
     assert!(matches!(submit(&namespace, request("b", &disk(&[1]))).await, Err(Error::Full(_))));
+    assert_leases_released(&storage).await;
     namespace.delete("a").await.unwrap();
     assert_eq!(prune_twice(&namespace, false).await.deleted_packs, 1);
 }
