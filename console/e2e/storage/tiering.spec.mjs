@@ -46,3 +46,14 @@ test('a volume shows its heat', async () => {
   await page.getByRole('img', { name: /^default\/data: 0 operations/ }).waitFor()
   await saveScreenshot(page, 'volume-heat')
 })
+
+test('the heat map shows the I/O of a running VM', async () => {
+  await server.image(page)
+  await server.cli('launch', 'tiny', 'web', '--no-ssh-key')
+  await server.cli('tiering', 'policy', 'set', 'auto', '--step', '2s')
+  const busiest = async () => (await server.api(page, 'GET', '/v1/cluster/tiering-plan')).plans[0].heat[0]
+  await until('three steps have I/O', async () => (await busiest()).operations.filter(Boolean).length >= 3)
+  await page.goto(`${server.base}/tiering`)
+  await main().getByRole('img', { name: /^default\/web-root: [1-9]\d* operations/ }).waitFor()
+  await saveScreenshot(page, 'heat-map')
+})

@@ -1,6 +1,6 @@
 // The I/O of volumes in their last steps, and the prediction for the next two.
 import type { VolumeHeat } from '../../api/types'
-import { dateTime, span } from '../../components/format'
+import { count as counted, dateTime, span } from '../../components/format'
 
 const STEPS = 48
 
@@ -40,7 +40,7 @@ export function HeatMap({ rows }: { rows: VolumeHeat[] }) {
     <div className="flex flex-col gap-1">
       {rows.map((heat) => <Row key={heat.volume.uid} heat={heat} peak={peak} />)}
       <p className="text-right text-xs text-dim">
-        Steps of {span(first.step * 1000)}, then the prediction ({first.method}). Full colour is {Math.round(peak).toLocaleString('en')} operations.
+        Steps of {span(first.step * 1000)}, then the prediction ({first.method}). Full colour is {counted(Math.round(peak), 'operation')}.
       </p>
     </div>
   )

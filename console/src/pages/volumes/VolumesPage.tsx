@@ -41,8 +41,8 @@ const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
     id: 'used', title: 'Used', width: '5.5rem', right: true, choice: 'shown', sort: (volume) => volume.status.data?.used ?? 0,
     cell: (volume) => (volume.status.data ? bytes(volume.status.data.used) : <Dash />),
   },
-  { id: 'format', title: 'Format', width: '4.5rem', choice: 'shown', sort: (volume) => volume.spec.format, cell: (volume) => volume.spec.format },
-  { id: 'image', title: 'Image', width: '7rem', choice: 'shown', sort: (volume) => volume.spec.image ?? '', cell: (volume) => volume.spec.image ?? <Dash /> },
+  { id: 'format', title: 'Format', width: '4.5rem', choice: 'hidden', sort: (volume) => volume.spec.format, cell: (volume) => volume.spec.format },
+  { id: 'image', title: 'Image', width: '7rem', choice: 'hidden', sort: (volume) => volume.spec.image ?? '', cell: (volume) => volume.spec.image ?? <Dash /> },
   {
     id: 'attached', title: 'Attached to', width: '7rem', choice: 'shown', sort: (volume) => volume.status.attachment?.vm ?? '',
     cell: (volume) => <AttachedTo volume={volume} />,
@@ -53,7 +53,7 @@ const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
   },
   { id: 'node', title: 'Node', width: '6rem', choice: 'hidden', cell: (volume) => volume.status.location?.node ?? <Dash /> },
   ageColumn(),
-  { id: 'actions', title: '', width: '13.5rem', narrow: true, right: true, cell: (volume) => <Actions volume={volume} /> },
+  { id: 'actions', title: '', width: '15.25rem', narrow: true, right: true, cell: (volume) => <Actions volume={volume} /> },
 ]
 
 function PoolName({ volume }: { volume: Volume }) {
