@@ -4,7 +4,7 @@ use novacron_control::compute::vm;
 use novacron_model::cluster::node::HypervisorReport;
 use novacron_model::request::AttachRequest;
 use novacron_model::{Code, Node, Vm, Volume};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::fixture::World;
 
@@ -16,17 +16,13 @@ fn disks_that_xen_cannot_serve_are_refused() {
     report.hypervisors.push(HypervisorReport { driver: "xen".into(), ..qemu });
     world.report(&world.key::<Node>("n1"), "report", &report);
     world.create::<Volume>("limited", json!({"size": 1 << 30, "limits": {"iops": 100}})).unwrap();
-    let with_disks = |count: usize| {
-        let disk = |n: usize| json!({"name": format!("d{n}"), "size": 1 << 20});
-        json!({"driver": "xen", "disks": (0..count).map(disk).collect::<Vec<Value>>()})
-    };
-    world.create::<Vm>("web", with_disks(1)).unwrap();
+    let disks = json!([{"name": "root", "size": 1 << 20}]);
+    world.create::<Vm>("web", json!({"driver": "xen", "disks": disks})).unwrap();
     world.run_planners();
 
     let body: AttachRequest = serde_json::from_value(json!({"volume": "limited"})).unwrap();
     let limited = json!({"driver": "xen", "disks": [{"name": "data", "volume": "limited"}]});
     let errors = [
-        world.create::<Vm>("many", with_disks(26)).unwrap_err(),
         world.create::<Vm>("slow", limited).unwrap_err(),
         world.vm_action("web", |request, vm| vm::attach(request, vm, &body)).unwrap_err(),
     ];

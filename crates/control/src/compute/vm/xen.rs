@@ -9,9 +9,6 @@ use novacron_store::{Snapshot, object};
 use super::disks::NewVolume;
 use crate::admission::ProjectRef;
 
-/// The guest has `xvda` to `xvdz`, and one of them is the cloud-init disk.
-const MAX_DISKS: usize = 25;
-
 /// Refuses disks that Xen cannot serve. `created` are the volumes that are created with the VM.
 pub(super) fn check_disks(
     state: &Snapshot,
@@ -25,9 +22,6 @@ pub(super) fn check_disks(
     let refuse = |feature: String| {
         Err(Error::unsupported(format!("driver xen does not support {feature}")).at("spec.disks"))
     };
-    if spec.disks.len() > MAX_DISKS {
-        return refuse(format!("more than {MAX_DISKS} disks"));
-    }
     for name in spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         let stored = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
         let new = created.iter().map(|(volume, _)| volume).find(|it| it.name() == name.as_str());
