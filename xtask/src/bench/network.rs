@@ -49,7 +49,7 @@ fn run(lab: &Lab, line: &str) -> Result<String> {
 fn set_up(lab: &mut Lab) -> Result<()> {
     lab.form(3)?;
     for node in ["a", "b", "c"] {
-        run(lab, &format!("node set {node} --label host={node} --cpu-overcommit 1000"))?;
+        run(lab, &format!("node set {node} --label host={node} --cpu-overcommit 64"))?;
     }
     run(lab, "network create app --subnet 10.10.0.0/21")?;
     let others = (1000..1099).map(|port| format!("--allow tcp:{port}:from=group:web"));
