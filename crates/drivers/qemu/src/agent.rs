@@ -223,7 +223,10 @@ impl Guest {
     /// Sends one command to the agent. Concurrent commands are serialized.
     pub(super) async fn agent(&self, command: &str, arguments: Value) -> Result<Value, QgaError> {
         let mut slot = self.qga.lock().await;
-        let result = self.synced(&mut slot).await?.call(command, arguments).await;
+        let result = match slot.as_mut().filter(|qga| qga.is_in_series()) {
+            Some(qga) => qga.call(command, arguments).await,
+            None => self.synced(&mut slot).await?.call(command, arguments).await,
+        };
         if matches!(result, Err(QgaError::NoResponse)) {
             *slot = None;
         }

@@ -1,5 +1,5 @@
 //! A client for the QEMU guest agent protocol (QGA): JSON lines without ids, over a port that may
-//! still hold part of a response from an earlier session. Every call therefore starts with
+//! still hold part of a response from an earlier session. A series of calls therefore starts with
 //! `guest-sync-delimited`, whose response is marked with a 0xFF byte and echoes our number.
 //!
 //! The guest is untrusted: line lengths are bounded and every wait has a timeout.
@@ -10,6 +10,7 @@ use bytes::BytesMut;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::qmp::take_line;
@@ -17,6 +18,8 @@ use super::qmp::take_line;
 /// A running agent responds to a sync within milliseconds.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// A call that follows a response within this time needs no sync.
+const SERIES_GAP: Duration = Duration::from_millis(5);
 /// The agent keeps up to 16 MiB each of stdout and stderr, which base64 and JSON expand.
 const LINE_MAX: usize = 64 << 20;
 
@@ -34,15 +37,23 @@ pub(super) struct Qga {
     stream: UnixStream,
     buffer: BytesMut,
     sync_timeout: Duration,
+    /// When the last command got its response; `None` while one is outstanding.
+    responded: Option<Instant>,
 }
 
 impl Qga {
     pub fn new(stream: UnixStream) -> Self {
-        Self { stream, buffer: BytesMut::new(), sync_timeout: SYNC_TIMEOUT }
+        Self { stream, buffer: BytesMut::new(), sync_timeout: SYNC_TIMEOUT, responded: None }
+    }
+
+    /// Whether the agent has just responded to the last command, and sent nothing else.
+    pub fn is_in_series(&self) -> bool {
+        self.buffer.is_empty() && self.responded.is_some_and(|time| time.elapsed() < SERIES_GAP)
     }
 
     /// Synchronizes with the agent on where the next response starts.
     pub async fn sync(&mut self) -> Result<(), QgaError> {
+        self.responded = None;
         let number = number();
         let time_limit = self.sync_timeout;
         let command = json!({"execute": "guest-sync-delimited", "arguments": {"id": number}});
@@ -62,17 +73,19 @@ impl Qga {
         tokio::time::timeout(time_limit, exchange).await.unwrap_or(Err(QgaError::NoResponse))
     }
 
-    /// Runs a command. Call [`Self::sync`] first. After a `NoResponse` error the connection is
-    /// unusable.
+    /// Runs a command. Call [`Self::sync`] first, unless [`Self::is_in_series`]. After a
+    /// `NoResponse` error the connection is unusable.
     pub async fn call(&mut self, command: &str, arguments: Value) -> Result<Value, QgaError> {
         self.send(command, arguments).await?;
         let response = tokio::time::timeout(CALL_TIMEOUT, self.line());
         let line = response.await.unwrap_or(Err(QgaError::NoResponse))?;
+        self.responded = Some(Instant::now());
         read_response(command, &line)
     }
 
     /// Sends a command that has a response only on failure.
     pub async fn send(&mut self, command: &str, arguments: Value) -> Result<(), QgaError> {
+        self.responded = None;
         let mut message = json!({"execute": command});
         if !arguments.is_null() {
             message["arguments"] = arguments;

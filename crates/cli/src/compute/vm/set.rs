@@ -22,7 +22,7 @@ use crate::session::Session;
 use crate::verbs::set;
 
 const HOTPLUG_TIMEOUT: Duration = Duration::from_mins(1);
-const POLL_FIRST: Duration = Duration::from_millis(10);
+const POLL_MIN: Duration = Duration::from_millis(5);
 const POLL_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Args)]
@@ -159,14 +159,13 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
 
 /// Waits until the guest has accepted or refused the new CPUs, memory and NICs.
 async fn wait_for_hotplug(session: &Session, name: &str, mut vm: Value) -> Result<Value> {
-    let (started, mut pause) = (Instant::now(), POLL_FIRST);
+    let started = Instant::now();
     while decode::<Object<Vm>>(&vm).is_ok_and(|vm| is_resizing(&vm)) {
         if started.elapsed() > HOTPLUG_TIMEOUT {
             output::note(format!("the guest is still being changed; see `novacron show {name}`"));
             break;
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 5 / 4).min(POLL_MAX);
+        tokio::time::sleep((started.elapsed() / 20).clamp(POLL_MIN, POLL_MAX)).await;
         vm = session.read(&NOUN, name).await?;
     }
     Ok(vm)

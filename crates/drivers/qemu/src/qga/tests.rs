@@ -36,6 +36,23 @@ async fn response_is_read_after_sync() {
 }
 
 #[tokio::test]
+async fn only_a_clean_and_recent_response_continues_a_series() {
+    let mut qga = agent(|_| b"{\"return\": 1}\n".to_vec());
+    qga.sync().await.unwrap();
+    qga.call("guest-ping", Value::Null).await.unwrap();
+    tokio::time::sleep(SERIES_GAP).await;
+    assert!(!qga.is_in_series());
+    // In the future, so that the test does not depend on the machine's speed.
+    qga.responded = qga.responded.map(|time| time + CALL_TIMEOUT);
+    assert!(qga.is_in_series());
+    qga.buffer.extend_from_slice(b"{");
+    assert!(!qga.is_in_series());
+    qga.buffer.clear();
+    qga.send("guest-shutdown", Value::Null).await.unwrap();
+    assert!(!qga.is_in_series(), "its response may still come");
+}
+
+#[tokio::test]
 async fn stale_responses_are_skipped() {
     // The port holds a partial response, a complete one, and the response to another sync.
     let mut qga = agent(|_| b"{\"return\": \"mine\"}\n".to_vec());
