@@ -1,11 +1,14 @@
 //! Reading chunks: adjacent ones in one request, and from another copy if one is damaged.
 
-use std::sync::Arc;
+use std::num::NonZero;
+use std::sync::{Arc, LazyLock};
+use std::thread::available_parallelism;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
+use crate::blocking::run_limited;
 use crate::chunk::{ChunkId, Decoder};
 use crate::index::{Entry, Filter, Index, PackState};
 use crate::key::hex;
@@ -16,6 +19,10 @@ use crate::{Error, Namespace, Result};
 pub(crate) const BATCH: usize = 32;
 /// The number of batches in progress at once.
 pub(crate) const PARALLEL_BATCHES: usize = 8;
+
+/// Decoding needs only the CPU, so the process uses one thread for each core.
+static DECODERS: LazyLock<Arc<Semaphore>> =
+    LazyLock::new(|| Arc::new(Semaphore::new(available_parallelism().map_or(1, NonZero::get))));
 
 #[derive(Clone, Copy)]
 pub(crate) enum Form {
@@ -85,7 +92,7 @@ async fn read_run(
         });
         Ok(chunks.collect())
     };
-    let chunks = tokio::task::spawn_blocking(decode).await??;
+    let chunks = run_limited(DECODERS.clone(), decode).await??;
     if chunks.len() < count && pack.state != PackState::Damaged {
         flag_damaged(namespace, &pack.name).await;
     }

@@ -28,6 +28,7 @@
 
 mod backup;
 mod block;
+mod blocking;
 mod chunk;
 mod error;
 mod fetch;

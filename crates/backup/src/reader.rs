@@ -89,6 +89,22 @@ impl DiskReader {
         placed.collect()
     }
 
+    /// Reads exactly `length` bytes without the cache or read-ahead, for a caller that reads the
+    /// disk once in large pieces.
+    pub async fn read_uncached(&self, offset: u64, length: usize) -> Result<Bytes> {
+        let range = checked_range(offset, length as u64, self.0.size)?;
+        let chunks = self.read_chunks(range.clone()).await?;
+        let mut data: Vec<u8> = Vec::with_capacity(length);
+        for (start, chunk) in chunks {
+            data.resize(start.saturating_sub(offset) as usize, 0);
+            let from = offset.saturating_sub(start) as usize;
+            let to = chunk.len().min((range.end - start) as usize);
+            data.extend_from_slice(&chunk[from..to]);
+        }
+        data.resize(length, 0);
+        Ok(data.into())
+    }
+
     /// The block's cell in the cache, and whether this call added it.
     fn cell(&self, block: u64) -> (Arc<OnceCell<Bytes>>, bool) {
         let mut cache = self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);

@@ -219,7 +219,7 @@ impl BlockSource for Source {
         let mut data = bytes::Bytes::new();
         if stored > 0 {
             self.throttle.lock().await.admit(stored as u64).await;
-            let read = self.reader.read_at(offset, stored).await;
+            let read = self.reader.read_uncached(offset, stored).await;
             data = read.inspect_err(|error| drop(self.error.set(error.clone())))?;
         }
         self.done.fetch_add(stored as u64, Ordering::Relaxed);

@@ -5,23 +5,29 @@ use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use rustix::io::Errno;
+use tokio::sync::Semaphore;
 
 use super::{Object, Storage, TEMPORARY};
+use crate::blocking::run_limited;
 use crate::error::optional;
 use crate::key::random_name;
 use crate::{Error, Result};
 
+const PARALLEL_READS: usize = 8;
+
 pub(super) struct Directory {
     root: PathBuf,
+    readers: Arc<Semaphore>,
 }
 
 impl Directory {
     pub fn new(root: &Path) -> Self {
-        Self { root: root.to_owned() }
+        Self { root: root.to_owned(), readers: Arc::new(Semaphore::new(PARALLEL_READS)) }
     }
 
     async fn run<T: Send + 'static>(
@@ -63,12 +69,16 @@ impl Storage for Directory {
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        let data = self.run(path, move |path| match read(path, range) {
-            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => Ok(None),
-            other => other.map(Some),
-        });
-        // A bad sector is damage to one object, and must not end a scrub.
-        data.await?.ok_or_else(|| Error::Damaged(format!("{path} (I/O error)")))
+        let file = self.root.join(path);
+        let data = run_limited(self.readers.clone(), move || read(&file, range)).await?;
+        data.map_err(|error| {
+            // A bad sector is damage to one object, and must not end a scrub.
+            if Errno::from_io_error(&error) == Some(Errno::IO) {
+                Error::Damaged(format!("{path} (I/O error)"))
+            } else {
+                classify(path, &error)
+            }
+        })
     }
 
     async fn list(&self, directory: &str) -> Result<Vec<Object>> {
