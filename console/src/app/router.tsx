@@ -3,6 +3,7 @@ import { createRootRoute, createRoute, createRouter, lazyRouteComponent, Outlet,
 import { fetchList, keys, queryClient } from '../api/cache'
 import { asProblem } from '../api/client'
 import { sessionQuery, systemQuery } from '../api/queries'
+import type { KindName } from '../api/types'
 import { readListSearch } from '../components/table/listState'
 import { OverviewPage } from '../pages/overview/OverviewPage'
 import { rememberReturnPath } from '../pages/signin/attempt'
@@ -30,6 +31,9 @@ const frame = createRoute({
   id: 'frame',
   component: Frame,
   pendingComponent: Starting,
+  // React keeps a fallback on the screen for at least 300 ms, so show it only if the server is really slow.
+  pendingMs: 1000,
+  pendingMinMs: 0,
   errorComponent: Failed,
   beforeLoad: async () => {
     try {
@@ -62,16 +66,19 @@ const page = <P extends string>(path: P, component: Parameters<typeof createRout
 const systemPage = <P extends string>(path: P, component: Parameters<typeof createRoute>[0]['component']) =>
   createRoute({ getParentRoute: () => frame, path, component, validateSearch: readListSearch })
 
-/** The list is requested before the frame is rendered, so that the server and the browser work at the same time. */
-const vms = createRoute({
-  getParentRoute: () => project,
-  path: '/vms',
-  component: VmsPage,
-  beforeLoad: ({ params, preload }) => {
-    // The page shows the error.
-    if (!preload) queryClient.query({ queryKey: keys.list('vm', params.project), queryFn: () => fetchList('vm', params.project) }).catch(() => undefined)
-  },
-})
+/** Requests a page's lists before the frame is rendered, so that the server and the browser work at the same time. */
+function requestLists(...kinds: KindName[]) {
+  return ({ params, preload }: { params: { project: string }; preload: boolean }): void => {
+    if (preload) return
+    for (const kind of kinds) {
+      // The page shows the error.
+      queryClient.query({ queryKey: keys.list(kind, params.project), queryFn: () => fetchList(kind, params.project) }).catch(() => undefined)
+    }
+  }
+}
+
+const overview = createRoute({ getParentRoute: () => project, path: '/', component: OverviewPage, beforeLoad: requestLists('node', 'pool', 'vm') })
+const vms = createRoute({ getParentRoute: () => project, path: '/vms', component: VmsPage, beforeLoad: requestLists('vm') })
 
 const vm = lazyRouteComponent(() => import('../pages/vm/VmPage'), 'VmPage')
 const balancer = lazyRouteComponent(() => import('../pages/balancers/BalancerPage'), 'BalancerPage')
@@ -84,7 +91,7 @@ const routes = root.addChildren([
   frame.addChildren([
     home,
     project.addChildren([
-      page('/', OverviewPage),
+      overview,
       vms,
       page('/vms/$name', vm),
       page('/vms/$name/$tab', vm),
