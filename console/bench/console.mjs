@@ -1,24 +1,21 @@
 // Measures the console against a real server: the weight of its scripts, the first useful paint, and how
 // smoothly a list of VMs scrolls while they change. Prints one line of JSON for each figure, to be read by
 // `cargo xtask bench console`. NOVACRON_BIN names the binary.
-import { readdir, stat } from 'node:fs/promises'
-import path from 'node:path'
+import { FIRST_SCRIPTS_MAX_KIB, scriptSizes } from '../e2e/support/scripts.mjs'
 import { until, TestServer } from '../e2e/support/server.mjs'
 
 const VMS = Number(process.env.NOVACRON_BENCH_VMS ?? 1000)
 const CHANGES_PER_S = 200
 const SCROLL_MS = 15_000
 const PAINTS = 9
-const DIST = new URL('../dist/assets', import.meta.url).pathname
 
 const report = (figure) => console.log(JSON.stringify(figure))
 
-/** Every script of the build as it is sent. */
+/** The compressed scripts that the first page needs, and the total of all scripts. */
 async function weigh() {
-  const files = (await readdir(DIST)).filter((file) => file.endsWith('.js.br'))
-  const sizes = await Promise.all(files.map(async (file) => (await stat(path.join(DIST, file))).size))
-  const measured = sizes.reduce((sum, size) => sum + size, 0) / 1024
-  report({ what: 'scripts of the console, compressed', measured, goal: 350, unit: 'KiB', beside: `${sizes.length} files, Brotli` })
+  const { first, total } = await scriptSizes()
+  const beside = `Brotli; all scripts: ${total.toFixed(0)} KiB`
+  report({ what: 'scripts of the first page, compressed', measured: first, goal: FIRST_SCRIPTS_MAX_KIB, unit: 'KiB', beside })
 }
 
 /** From the navigation's start, with nothing cached, to a page that shows what it is for. */

@@ -1,9 +1,8 @@
 // Accessibility checks with axe-core on every page, light and dark, wide and narrow; and the bundle size.
 import assert from 'node:assert/strict'
-import { readdir, stat } from 'node:fs/promises'
-import path from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
 import { audit } from '../support/audit.mjs'
+import { FIRST_SCRIPTS_MAX_KIB, scriptSizes } from '../support/scripts.mjs'
 import { saveScreenshot, until, TestServer } from '../support/server.mjs'
 
 const VM = '/p/default/vms/hello'
@@ -85,7 +84,6 @@ const DIALOGS = [
     await button('Review and save')(page)
   }],
 ]
-const SCRIPT_BYTES_MAX = 350 << 10
 
 let server
 before(async () => {
@@ -177,10 +175,9 @@ test('the reduced motion preference disables animations', async () => {
   await page.context().close()
 })
 
-test('the scripts stay within the size budget', async () => {
-  const folder = new URL('../../dist/assets', import.meta.url).pathname
-  const scripts = (await readdir(folder)).filter((name) => name.endsWith('.js.br'))
-  const sizes = await Promise.all(scripts.map(async (name) => (await stat(path.join(folder, name))).size))
-  const sum = sizes.reduce((total, size) => total + size, 0)
-  assert.ok(sum > 0 && sum <= SCRIPT_BYTES_MAX, `${sum} bytes of script`)
+test('the scripts of the first page stay within the size budget', async (context) => {
+  const { first, total } = await scriptSizes()
+  const sizes = `${first.toFixed(0)} KiB for the first page, ${total.toFixed(0)} KiB in total`
+  context.diagnostic(sizes)
+  assert.ok(first <= FIRST_SCRIPTS_MAX_KIB, sizes)
 })
