@@ -56,8 +56,10 @@ pub(super) async fn start(
     let log_path = dir.path.join("slirp.log");
     let log = File::create(&log_path).map_err(io_error(&log_path))?;
     dir.remove(&socket_name(nic))?;
-    let mut command = tokio::process::Command::from(Namespace::HOST.command(PROGRAM));
+    let mut command = tokio::process::Command::from(Namespace::HOST.command("unshare"));
     command
+        // Its sandbox unmounts everything, which would propagate to the host's shared mounts.
+        .args(["--mount", "--propagation", "slave", PROGRAM])
         .args(["--disable-host-loopback", "--enable-sandbox", "--enable-seccomp"])
         .arg(format!("--mtu={MTU}"))
         .arg(format!("--cidr={}", subnet(nic)))

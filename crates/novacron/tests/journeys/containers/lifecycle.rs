@@ -19,6 +19,7 @@ const MEMORY_LIMIT: &str =
 fn a_container_goes_through_its_lifecycle(lab: &mut Fixture) {
     lab.import_web_server();
     lab.launch("web one --port 8080:80 --env a.b=c");
+    // This also needs the shared mount of the network namespace to have survived slirp4netns.
     lab.wait_for_page(8080, "one");
     lab.daemon.wait_for_serial("one", "guest is up", 1);
     let env = lab.run("exec one -- env");
