@@ -120,15 +120,16 @@ fn rule_changes(report: &mut Report, lab: &mut Lab) -> Result<()> {
     let mut api = Client::connect(&lab.data("a").join("api.sock"))?;
     let group = format!("{PROJECT}/security-groups/web");
     let (mut existing, mut port) = (guests.len(), 2000_u16);
-    for count in [100, 1000] {
-        for number in existing..count {
-            let nics = json!([{"network": "app", "security_groups": ["web"]}]);
+    // A thousand VMs would not fit on three small nodes, so the later ones have several NICs.
+    for (count, nics_per_vm) in [(100, 1), (1000, 4)] {
+        for number in (existing..count).step_by(nics_per_vm) {
+            let nics = vec![json!({"network": "app", "security_groups": ["web"]}); nics_per_vm];
             let spec = json!({"cpus": 1, "memory": 16 << 20, "nics": nics});
             let draft = json!({"meta": {"name": format!("vm{number}")}, "spec": spec});
             api.post(&format!("{PROJECT}/vms"), &draft)?;
         }
         existing = count;
-        lab.stand_in("default", &format!("vm{}", count - 1))?;
+        lab.stand_in("default", &format!("vm{}", count - nics_per_vm))?;
         let mut times = Vec::new();
         for _ in 0..ROUNDS {
             port += 1;

@@ -32,10 +32,7 @@ pub(super) fn measure(report: &mut Report, lab: &mut Lab) -> Result<()> {
     // A closed port responds from the guest's kernel, which costs an emulated CPU the least.
     run(lab, "security-group allow web tcp:9")?;
     let network = "--network app --security-group web";
-    run(
-        lab,
-        &format!("launch micro web --cpus 1 --memory 192MiB --pool shared --ha restart {network}"),
-    )?;
+    run(lab, &format!("launch micro web --cpus 1 --memory 192MiB --ha restart {network}"))?;
     run(lab, "floating-ip attach web")?;
     wait_for_response(lab)?;
     let mut beyond = Vec::new();
