@@ -45,6 +45,8 @@ pub async fn remote_vm_lifecycle(driver: &dyn RemoteHypervisor, kind: Driver) {
         assert_eq!(vm.uuid, created.uuid);
     }
     optional_operations(driver, &id, &new, &inventory).await;
+    // The govmomi simulator panics if a VM is deleted before its last change has been read.
+    wait_for_change(driver, |changes| changes.vms.iter().any(|vm| vm.id == id)).await;
 
     driver.delete(&id).await.expect("delete");
     driver.delete(&id).await.expect("delete again");
