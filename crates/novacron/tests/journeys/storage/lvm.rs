@@ -29,7 +29,7 @@ fn ran_on_test_host(name: &str) -> bool {
     let disk = dir.path().join("disk");
     File::create(&disk).unwrap().set_len(1 << 30).unwrap();
     let mut config = TestHostConfig::new(guest("hostkernel"), RootFs::Outer);
-    config.modules.extend(["virtio_blk", "dm_thin_pool"].map(String::from));
+    config.modules.extend(["virtio_blk", "crc32c_generic", "dm_thin_pool"].map(String::from));
     let drive = format!("file={},format=raw,if=virtio,cache=unsafe", disk.display());
     config.qemu_args = vec!["-drive".to_owned(), drive];
     config.timeout *= 2;
