@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use futures::FutureExt;
+use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
 use novacron_model::{Error, Result};
 use rtnetlink::packet_route::link::{
     AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoKind, LinkAttribute, LinkInfo, LinkMessage,
 };
-use rtnetlink::{Handle, LinkUnspec, MulticastGroup, new_multicast_connection};
+use rtnetlink::{Handle, LinkUnspec, MulticastGroup, new_connection, new_multicast_connection};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -22,7 +23,7 @@ pub struct Links {
     handle: Handle,
     /// Bridges by name, with their indexes.
     bridges: watch::Receiver<BTreeMap<String, u32>>,
-    /// Stops the background tasks on drop.
+    /// Stops the background task on drop.
     _stop: DropGuard,
 }
 
@@ -39,45 +40,29 @@ struct Link {
 }
 
 impl Links {
-    /// Opens the connection; must be called within a tokio runtime.
+    /// Opens the host's links and watches its bridges; must be called within a tokio runtime.
     pub fn new() -> io::Result<Self> {
-        Self::in_namespace(Namespace::HOST)
+        let (connection, handle, notifications) =
+            new_multicast_connection(&[MulticastGroup::Link])?;
+        let (sender, bridges) = watch::channel(BTreeMap::new());
+        let watcher = watch_bridges(handle.clone(), notifications.map(drop), sender);
+        // One task for both, so that the watcher never queries a closed connection.
+        let stop = spawn_until_dropped(futures::future::join(connection, watcher).map(drop));
+        Ok(Self { namespace: Namespace::HOST, handle, bridges, _stop: stop })
     }
 
-    /// Like [`Links::new`], for the links of another namespace.
+    /// Opens the links of another namespace. Its bridges are not watched.
     pub fn in_namespace(namespace: Namespace) -> io::Result<Self> {
         let runtime = tokio::runtime::Handle::current();
-        let (connection, handle, mut messages) = namespace.enter(|| {
+        let (connection, handle, _) = namespace.enter(|| {
             let _context = runtime.enter();
-            new_multicast_connection(&[MulticastGroup::Link])
+            new_connection()
         })?;
-        let stop = CancellationToken::new();
-        let (bridges_tx, bridges) = watch::channel(BTreeMap::new());
-        tokio::spawn(stop.clone().run_until_cancelled_owned(connection));
-        let query_handle = handle.clone();
-        tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
-            loop {
-                match list_bridges(&query_handle).await {
-                    Ok(now) => {
-                        bridges_tx.send_if_modified(|before| {
-                            let changed = *before != now;
-                            *before = now;
-                            changed
-                        });
-                    }
-                    Err(error) => tracing::warn!(%error, "cannot list bridges"),
-                }
-                // Coalesce all pending notifications into one refresh.
-                if messages.next().await.is_none() {
-                    return;
-                }
-                while messages.try_recv().is_ok() {}
-            }
-        }));
-        Ok(Self { namespace, handle, bridges, _stop: stop.drop_guard() })
+        let (_, bridges) = watch::channel(BTreeMap::new());
+        Ok(Self { namespace, handle, bridges, _stop: spawn_until_dropped(connection) })
     }
 
-    /// Yields a hint whenever a bridge appears or disappears.
+    /// Yields a hint whenever a bridge of the host appears or disappears.
     pub fn changes(&self) -> BoxStream<'static, ()> {
         let bridges = self.bridges.clone();
         futures::stream::unfold(bridges, |mut bridges| async move {
@@ -207,6 +192,37 @@ impl Links {
                 "cannot query link \"{name}\": {}",
                 describe(&error)
             ))),
+        }
+    }
+}
+
+fn spawn_until_dropped(work: impl Future<Output = ()> + Send + 'static) -> DropGuard {
+    let stop = CancellationToken::new();
+    tokio::spawn(stop.clone().run_until_cancelled_owned(work));
+    stop.drop_guard()
+}
+
+/// Publishes the bridges now and after every notification.
+async fn watch_bridges(
+    handle: Handle,
+    notifications: impl Stream<Item = ()> + Unpin,
+    bridges: watch::Sender<BTreeMap<String, u32>>,
+) {
+    // One refresh covers all pending notifications.
+    let mut batches = notifications.ready_chunks(1024);
+    loop {
+        match list_bridges(&handle).await {
+            Ok(now) => {
+                bridges.send_if_modified(|before| {
+                    let changed = *before != now;
+                    *before = now;
+                    changed
+                });
+            }
+            Err(error) => tracing::warn!(%error, "cannot list bridges"),
+        }
+        if batches.next().await.is_none() {
+            return;
         }
     }
 }
