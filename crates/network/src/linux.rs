@@ -68,10 +68,14 @@ impl LinuxNetworks {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
+    /// Whether this process can install nftables rules.
+    pub fn can_filter() -> bool {
+        is_privileged() && namespace::find_program("nft").is_some()
+    }
+
     /// Checks that this process has the privileges and programs for networks with ports.
     pub fn check_requirements() -> Result<()> {
-        if !rustix::process::geteuid().is_root() || crate::privileges::missing_privilege().is_some()
-        {
+        if !is_privileged() {
             return Err(Error::unsupported("managed networks need root")
                 .hint("run the server as root, or use a network of kind user"));
         }
@@ -89,6 +93,10 @@ impl LinuxNetworks {
             None => Ok(()),
         }
     }
+}
+
+fn is_privileged() -> bool {
+    rustix::process::geteuid().is_root() && crate::privileges::missing_privilege().is_none()
 }
 
 #[async_trait]

@@ -6,8 +6,6 @@ use novacron_driver_qemu::doctor::{Finding, Verdict};
 use novacron_model::network::{Cidr, NetworkKind, NetworkSpec};
 use novacron_network::firewalls;
 use novacron_network::linux::{GuestUser, LinuxNetworks};
-use novacron_network::namespace::find_program;
-use novacron_network::privileges::missing_privilege;
 use novacron_store::Store;
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +37,7 @@ pub fn driver(
     guest_user: Option<GuestUser>,
     remarks: &mut Vec<String>,
 ) -> LinuxNetworks {
-    let can_filter = missing_privilege().is_none() && find_program("nft").is_some();
+    let can_filter = LinuxNetworks::can_filter();
     let block_loopback = !config.network.allow_loopback;
     if block_loopback && !(can_filter && guest_user.is_some()) {
         remarks.push(

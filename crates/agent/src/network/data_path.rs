@@ -78,7 +78,9 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
     let indexed = (0_u32..).zip(&machine.nics);
     let needed: Vec<(u32, Uuid)> =
         indexed.filter_map(|(index, nic)| Some((index, nic.namespace?))).collect();
-    if needed.is_empty() && !desired::is_confined(vm) {
+    let has_user_nic = machine.nics.iter().any(|it| it.namespace.is_none() && it.bridge.is_none());
+    let could_forge_vxlan = has_user_nic && desired::has_vxlan_peers(&node.store.snapshot());
+    if needed.is_empty() && !could_forge_vxlan && !desired::is_confined(vm) {
         return Ok(());
     }
     if !needed.is_empty() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use novacron_model::compute::vm::{Run, VmState};
-use novacron_model::network::routing::{UNDERLAY, UnderlayNode};
+use novacron_model::network::routing::{SEGMENT, UNDERLAY, UnderlayNode};
 use novacron_model::network::{self, ATTACHED_INDEX, addressing};
 use novacron_model::tenancy::{organization, project};
 use novacron_model::{
@@ -25,10 +25,18 @@ pub(super) fn underlay(state: &Snapshot, network_key: &Key) -> Vec<UnderlayNode>
     object::section(state, network_key.as_str(), UNDERLAY).ok().flatten().unwrap_or_default()
 }
 
+/// Whether the cluster has a managed network and other nodes. A worker may see only the network's
+/// number, and no members.
+pub(super) fn has_vxlan_peers(state: &Snapshot) -> bool {
+    let prefix = key::prefix::<Network>(None);
+    let mut numbers = state.scan(&prefix, &prefix).filter(|it| it.key.section() == Some(SEGMENT));
+    numbers.any(|record| underlay(state, &Key::new(record.key.object_key())).len() != 1)
+}
+
 pub(super) fn of_node(state: &Snapshot, node: &Name, resolved: &Resolved) -> NodeNetworks {
-    let mut desired = NodeNetworks::default();
+    let mut desired =
+        NodeNetworks { has_vxlan_peers: has_vxlan_peers(state), ..NodeNetworks::default() };
     for network_key in super::object_keys(state) {
-        desired.has_vxlan_peers |= underlay(state, &network_key).len() > 1;
         let builder = Builder { state, node, resolved, network_key: &network_key };
         if let Err(error) = builder.add(&mut desired) {
             tracing::warn!(%network_key, %error, "cannot read the network");

@@ -8,6 +8,7 @@
 //! | pools and bridges, with only its own status sections | the resources it can offer |
 //! | members that have a replica, are awaited, or hold an image or guest for it | its peers |
 //! | one node per hardware class | choosing the guest CPU model |
+//! | the number of one managed network | keeping its guests from forging VXLAN packets |
 //!
 //! A worker can write only its own status and that of the objects on it; see [`writes`].
 //! Each kind declares its part of both as [`WorkerRules`].

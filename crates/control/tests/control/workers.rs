@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use novacron_control::cluster::worker::WorkerPolicy;
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, SWITCH};
 use novacron_model::request::MigrateRequest;
-use novacron_model::{Bytes, Name, Node, Pool, Project, Snapshot, Task, Vm, Volume, key};
+use novacron_model::{Bytes, Name, Network, Node, Pool, Project, Snapshot, Task, Vm, Volume, key};
 use novacron_store::view::ViewPolicy;
 use novacron_store::{CounterAdd, Key, Precondition, Put, Txn};
 use serde_json::json;
@@ -179,6 +179,19 @@ fn worker_sees_its_objects_and_their_references() {
         first_view.iter().all(|key| foreign.iter().all(|kind| !key.starts_with(kind))),
         "{first_view:?}"
     );
+}
+
+#[test]
+fn a_worker_without_ports_sees_only_the_number_of_one_managed_network() {
+    let mut world = two_nodes();
+    for name in ["first", "second"] {
+        world.create::<Network>(name, json!({"kind": "managed", "subnet": "10.1.0.0/24"})).unwrap();
+    }
+    world.run();
+    let [first, second] = ["first", "second"].map(|name| world.key::<Network>(name));
+    let mut visible = visible_keys(&world, "n1");
+    visible.retain(|key| key.starts_with(&first) || key.starts_with(&second));
+    assert_eq!(visible, BTreeSet::from([key::section(&first, "segment")]));
 }
 
 #[test]

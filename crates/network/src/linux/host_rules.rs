@@ -62,9 +62,7 @@ pub(super) fn chains(
              {new} ip6 daddr ::1 reject"
         )));
     }
-    // A worker sees only its own networks, so every node with a tenant's guest has this rule.
-    let is_trusted = desired.has_vxlan_peers && LinuxNetworks::check_requirements().is_ok();
-    if !ids.is_empty() || !confined.is_empty() || is_trusted {
+    if !ids.is_empty() || (desired.has_vxlan_peers && LinuxNetworks::can_filter()) {
         // Packets that the kernel encapsulates have no owner, unlike those of user-mode networks.
         output.push(format!(
             "udp dport {VXLAN_PORT} meta skuid 0-4294967294 @th,96,8 {{ 0x6e, 0x6f }} drop"

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use novacron_model::network::routing::SEGMENT;
 use novacron_model::{KindId, Node, key};
 use novacron_store::{Change, Key, Record, Snapshot};
 use serde::Deserialize;
@@ -9,6 +10,7 @@ use serde_json::value::RawValue;
 
 use super::rules_of;
 use crate::kind::hooks;
+use crate::network::managed_networks;
 use crate::storage::storage_placement::is_witness;
 
 /// The keys of the global objects.
@@ -18,6 +20,8 @@ pub(super) struct GlobalObjects {
     pub objects: BTreeSet<Key>,
     /// One node per hardware class.
     pub nodes: BTreeMap<HardwareClass, Key>,
+    /// One managed network. Its number tells a worker that other nodes accept VXLAN from it.
+    pub managed_network: Option<Key>,
 }
 
 /// A hardware class: a node's reported hypervisors and the CPU models they offer.
@@ -25,7 +29,8 @@ pub(super) type HardwareClass = String;
 
 impl GlobalObjects {
     pub fn of(state: &Snapshot) -> Self {
-        let mut globals = Self::default();
+        let managed_network = managed_networks(state).into_iter().next();
+        let mut globals = Self { managed_network, ..Self::default() };
         for kind in KindId::all() {
             let rules = hooks(kind).worker.as_ref();
             let Some(is_global) = rules.and_then(|rules| rules.global) else { continue };
@@ -58,6 +63,15 @@ impl GlobalObjects {
             && (!records.is_empty() && is_global(&records)) != self.objects.contains(object_key)
         {
             return true;
+        }
+        if KindId::of_key(object_key.as_str()) == Some(KindId::Network) {
+            let first = self.managed_network.as_ref();
+            let is_managed = records.iter().any(|record| record.key.section() == Some(SEGMENT));
+            return if is_managed {
+                first.is_none_or(|first| object_key < first)
+            } else {
+                first == Some(object_key)
+            };
         }
         if KindId::of_key(object_key.as_str()) != Some(KindId::Node) {
             return false;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use novacron_model::network::routing::SEGMENT;
 use novacron_model::{Member, Node, Vm, key};
 use novacron_store::view::{NodeView, ViewBuilder};
 use novacron_store::{Key, Record, Revision, Snapshot};
@@ -94,6 +95,9 @@ impl NodeViewBuilder {
         for object_key in globals.nodes.values() {
             view.add_record(state, object_key.as_str());
             view.add_record(state, &key::section(object_key.as_str(), "report"));
+        }
+        if let Some(network_key) = &globals.managed_network {
+            view.add_record(state, &key::section(network_key.as_str(), SEGMENT));
         }
     }
 

@@ -230,17 +230,24 @@ fn a_guest_cannot_pose_as_the_dns_forwarder_to_reach_a_node() {
 #[test]
 fn a_node_without_the_network_sends_no_vxlan_for_its_processes() {
     let mut site = Site::start();
+    let join = ["--join".to_owned(), site.run("cluster token create --role worker").trim().into()];
+    site.lab().add("worker").unwrap();
+    site.lab().start_with("worker", &join).unwrap();
+    site.api
+        .until(&words("cluster status"), "the worker", |it| it["members"][3]["reachable"] == true);
     site.run("network create app --subnet 10.10.0.0/24");
-    let _web = site.guest("default", "web", "a", "");
-    let show = words("network show app");
-    let network =
-        site.api.until(&show, "a gateway", |it| it["status"]["gateway"]["node"].is_string());
-    let idle = if network["status"]["gateway"]["node"] == "b" { "c" } else { "b" };
     // As QEMU sends for a guest on a `user` network.
-    let socket = site.lab().enter(idle, || UdpSocket::bind("0.0.0.0:0")).unwrap();
-    let header = |first_byte_of_id: u8| [8, 0, 0, 0, first_byte_of_id, 0, 1, 0];
-    eventually("the packet to be dropped", || {
-        socket.send_to(&header(0x6e), "10.89.0.1:4789").is_err()
-    });
-    socket.send_to(&header(0), "10.89.0.1:4789").expect("other VXLAN networks are not affected");
+    let sockets = ["b", "worker"]
+        .map(|node| (node, site.lab().enter(node, || UdpSocket::bind("0.0.0.0:0")).unwrap()));
+    let passes = |socket: &UdpSocket, first_byte_of_id: u8| {
+        socket.send_to(&[8, 0, 0, 0, first_byte_of_id, 0, 1, 0], "10.89.0.1:4789").is_ok()
+    };
+    for (node, socket) in &sockets {
+        eventually(&format!("node {node} to drop the packet"), || !passes(socket, 0x6e));
+        assert!(passes(socket, 0), "other VXLAN networks are not affected");
+    }
+    site.run("network delete app --yes");
+    for (node, socket) in &sockets {
+        eventually(&format!("node {node} to remove its rule"), || passes(socket, 0x6e));
+    }
 }
