@@ -19,7 +19,7 @@ pub struct RbdPool {
     /// The pool's name in Ceph.
     pub pool: String,
     /// The monitors, each as `HOST` or `HOST:PORT`. Defaults to those in each node's `ceph.conf`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     #[schema(max_items = 16)]
     pub monitors: Vec<String>,
     /// The Ceph user, without `client.`. Defaults to `admin`.
