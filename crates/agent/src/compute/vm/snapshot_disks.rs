@@ -54,6 +54,13 @@ impl<'a> SnapshotDisks<'a> {
     pub async fn take(&self, tag: Uuid) -> Result<()> {
         let context = self.context;
         let commands = self.in_pools.len() + usize::from(!self.in_driver.is_empty());
+        if let Some(last) = self.in_pools.last().filter(|_| commands > 1) {
+            if last.snapshots()?.has_snapshot(last.uid, tag).await? {
+                return Ok(());
+            }
+            // The snapshots of an interrupted attempt are from an earlier instant.
+            self.delete(tag).await?;
+        }
         let Some(handle) = context.handle.filter(|_| commands > 1) else {
             return self.take_each(tag).await;
         };
