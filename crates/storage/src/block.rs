@@ -137,7 +137,13 @@ impl BlockPool {
         self.activate(&self.name(uid)).await
     }
 
-    /// Creates the volume with the content of its base, if it has one.
+    /// Fails if the storage system cannot tell.
+    pub async fn exists(&self, uid: Uuid) -> Result<bool> {
+        Ok(self.backend.activate(&self.name(uid)).await?.is_some())
+    }
+
+    /// Creates the volume with the content of its base, if it has one. An empty volume gets its
+    /// name last too: an interrupted `rbd create` leaves a name that is taken but cannot be opened.
     pub async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<()> {
         if wanted.format != DiskFormat::Raw {
             return Err(Error::unsupported(format!("volumes in {} are raw", self.location())));
@@ -146,12 +152,11 @@ impl BlockPool {
             return Ok(());
         }
         let (size, partial) = (volume_size(wanted)?, self.partial_name(wanted.uid));
-        let Some(base) = &wanted.base else {
-            return self.backend.create(&self.name(wanted.uid), size).await;
-        };
         self.backend.remove(&partial).await?;
         self.backend.create(&partial, size).await?;
-        if let Err(error) = self.fill(&partial, base, size).await {
+        if let Some(base) = &wanted.base
+            && let Err(error) = self.fill(&partial, base, size).await
+        {
             // Report the first error. The next attempt or the deletion removes it otherwise.
             let _ = self.backend.remove(&partial).await;
             return Err(error);

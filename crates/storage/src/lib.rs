@@ -1,6 +1,6 @@
 //! Storage on one node: pools of volumes and images ([`dir`]), pools of block volumes ([`block`]),
-//! image import ([`image`],
-//! [`catalogue`]), cloud-init media ([`cloud_init`]) and disk formats ([`qcow2`], [`qemu_img`]).
+//! image import ([`image`], [`catalogue`]), cloud-init media ([`cloud_init`]) and disk formats
+//! ([`qcow2`], [`qemu_img`]).
 //!
 //! A [`Pool`] has few methods, each an idempotent `ensure` or delete of an object named by its uid.
 //! An optional capability is an optional object, never a method that fails. [`crate::image`]

@@ -1,5 +1,5 @@
-//! The agent's interface to a node's storage pools. `host::storage` implements it with files, `sim`
-//! in memory.
+//! The agent's interface to a node's storage pools. [`HostPools`] implements it with directories,
+//! LVM and Ceph, and the simulation implements it in memory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,7 +13,7 @@ use novacron_model::storage::pool::{PoolSpec, PoolUsage};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
 use novacron_model::{Bytes, Error, Name, Result};
-use novacron_storage::BackingImage;
+use novacron_storage::{BackingImage, ExportRequest, VolumeRequest};
 pub use novacron_storage::{Claim, CopySource};
 use uuid::Uuid;
 
@@ -88,6 +88,13 @@ pub struct PoolVolumeRequest {
     pub image: Option<BackingImage>,
 }
 
+impl From<&PoolVolumeRequest> for VolumeRequest {
+    fn from(volume: &PoolVolumeRequest) -> Self {
+        let PoolVolumeRequest { uid, size, format, image } = volume.clone();
+        Self { uid, format, size, base: image }
+    }
+}
+
 /// An export request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolExportRequest {
@@ -101,6 +108,13 @@ pub struct PoolExportRequest {
     pub snapshot: Option<Uuid>,
     /// The format of the exported file.
     pub into: DiskFormat,
+}
+
+impl From<&PoolExportRequest> for ExportRequest {
+    fn from(export: &PoolExportRequest) -> Self {
+        let PoolExportRequest { uid, format, backing, snapshot, into } = export.clone();
+        Self { volume: uid, format, backing, snapshot, into }
+    }
 }
 
 /// A file that is streamed out of a pool.

@@ -12,11 +12,14 @@ use std::time::Duration;
 use novacron_driver::Handle;
 use novacron_driver::disk_move::DiskMoves;
 use novacron_model::compute::vm::Run;
+use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::volume::DiskFormat;
 use novacron_model::storage::volume_move::{MOVED, MOVING, MoveReport, MoveState, VolumeMove};
 use novacron_model::task::step;
 use novacron_model::{Error, Name, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, Txn, object};
 use tokio::time::sleep;
+use uuid::Uuid;
 
 use crate::compute::vm;
 use crate::node::{Node, project_of};
@@ -34,6 +37,14 @@ pub(crate) fn check_settled(volume: &Object<Volume>) -> Result<()> {
     let Some(moving) = volume.unsettled_move() else { return Ok(()) };
     let message = format!("volume \"{}\" is moving to pool \"{}\"", volume.name(), moving.to);
     Err(Error::unavailable(message))
+}
+
+/// The volume's data in a pool; `None` only if the pool works and does not have it.
+async fn find_copy(pool: &dyn Pool, uid: Uuid, format: DiskFormat) -> Result<Option<DiskSource>> {
+    if pool.volumes().exists(uid, format).await? {
+        return pool.volumes().source(uid, format).await.map(Some);
+    }
+    pool.usage().await.map(|_| None)
 }
 
 struct Mover<'a> {
@@ -204,7 +215,7 @@ impl Mover<'_> {
         self.pool(&moving.to).await?.volumes().source(uid, moving.to_format).await?;
         let from = self.pool(&moving.from).await?;
         if let Some(handle) = &guest
-            && let Ok(source) = from.volumes().source(uid, moving.from_format).await
+            && let Some(source) = find_copy(from.as_ref(), uid, moving.from_format).await?
             && !self.driver()?.close_unused(handle, &source).await?
         {
             tracing::error!(key = %self.key, "killing a guest that kept its old disk");
@@ -234,18 +245,14 @@ impl Mover<'_> {
     async fn discard_target(&self, guest: Option<&Handle>) -> Result<bool> {
         let (uid, moving) = (self.volume.meta.uid, self.moving);
         let (from, to) = (self.pool(&moving.from).await?, self.pool(&moving.to).await?);
-        if from.volumes().source(uid, moving.from_format).await.is_err() {
-            // The source is missing only if its pool works.
-            return from.usage().await.map(|_| false);
+        if find_copy(from.as_ref(), uid, moving.from_format).await?.is_none() {
+            return Ok(false);
         }
-        if let Some(handle) = guest {
-            match to.volumes().source(uid, moving.to_format).await {
-                Ok(target) if !self.driver()?.close_unused(handle, &target).await? => {
-                    return Ok(false);
-                }
-                Ok(_) => {}
-                Err(_) => drop(to.usage().await?),
-            }
+        if let Some(handle) = guest
+            && let Some(target) = find_copy(to.as_ref(), uid, moving.to_format).await?
+            && !self.driver()?.close_unused(handle, &target).await?
+        {
+            return Ok(false);
         }
         to.volumes().require_transfers()?.discard_incoming(uid, moving.task).await.map(|()| true)
     }

@@ -50,7 +50,12 @@ async fn sample_vm(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) ->
 
 /// Reports the sample. The volume's actor writes the same section, so a precondition keeps the
 /// sample from overwriting its report.
-async fn report(node: &Node, state: &Snapshot, key: &Key, data: &VolumeData) -> Result<()> {
+pub(super) async fn report(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    data: &VolumeData,
+) -> Result<()> {
     let Some(own) = state.get(&key::section(key.as_str(), "data")) else { return Ok(()) };
     let unchanged = Precondition::At(own.key.clone(), own.revision);
     let txn = report::section(state, key, "data", data)?.require(unchanged);

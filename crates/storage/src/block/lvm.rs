@@ -1,5 +1,8 @@
 //! Thin logical volumes, managed with the `lvm` tool. A snapshot is an inactive thin snapshot named
 //! `VOLUME_sTAG`, and a clone is an active one.
+//!
+//! Every volume has the flag "skip activation". A host that activated them at boot could take a
+//! guest's file system for one of its own, if the guest gave it the same label.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,7 +21,19 @@ use crate::Usage;
 
 /// Longer than the 60 s for which a full thin pool queues I/O.
 const TIMEOUT: Duration = Duration::from_mins(3);
-const FIELDS: &str = "lv_name,lv_size,lv_attr,data_percent,metadata_percent";
+const FIELDS: &str = "lv_size,lv_attr,data_percent,metadata_percent";
+/// With the command log, errors would be part of the JSON output.
+const REPORT: [&str; 7] = [
+    "--reportformat",
+    "json",
+    "--config",
+    "log/report_command_log=0",
+    "--units",
+    "b",
+    "--nosuffix",
+];
+/// Creates a volume that is active now, and that the host does not activate by itself.
+const CREATE: [&str; 4] = ["lvcreate", "--setactivationskip", "y", "--ignoreactivationskip"];
 
 /// A thin pool on this host.
 pub struct LvmThin {
@@ -41,8 +56,6 @@ struct Section {
 /// A row of `lvs`. The percentages are empty for an inactive volume.
 #[derive(Deserialize)]
 struct LogicalVolume {
-    #[serde(rename = "lv_name")]
-    name: String,
     #[serde(rename = "lv_size")]
     size: String,
     #[serde(rename = "lv_attr")]
@@ -67,10 +80,17 @@ impl LogicalVolume {
         self.attributes.chars().nth(index).unwrap_or('-')
     }
 
+    fn is_inactive_pool(&self) -> bool {
+        self.attribute(0) == 't' && self.attribute(4) == '-'
+    }
+
     /// The capacity of a thin pool, or why it cannot be used.
     fn pool_usage(&self, location: &str) -> Result<Usage> {
         let problem = match (self.attribute(0), self.attribute(7), self.attribute(8)) {
             ('t', 'z', 'F' | 'M' | 'p') => "has failed or its metadata is full; see `lvs`",
+            ('t', 'z', _) if self.data_percent.is_empty() => {
+                "is not active; run `lvchange --activate y` on it"
+            }
             ('t', 'z', health) => {
                 let is_full = health == 'D' || self.metadata_percent == "100.00";
                 let free = if is_full { 0 } else { self.size().0.saturating_sub(self.used().0) };
@@ -93,21 +113,35 @@ fn replacement_name(volume: &str) -> String {
     format!("{volume}_rollback")
 }
 
-async fn lvm(args: &[&str]) -> Result<tool::ToolOutput> {
+fn lvm() -> Command {
     let mut command = Command::new("lvm");
-    command.args(args).env("LVM_SUPPRESS_FD_WARNINGS", "1");
-    tool::run(command, args.first().unwrap_or(&"lvm"), "lvm2", TIMEOUT).await
+    command.env("LVM_SUPPRESS_FD_WARNINGS", "1");
+    command
 }
 
+async fn lvs(args: &[&str]) -> Result<tool::ToolOutput> {
+    let mut command = lvm();
+    command.arg("lvs").args(args);
+    tool::run(command, "lvs", "lvm2", TIMEOUT).await
+}
+
+/// LVM suspends a volume's I/O while it changes the volume, so killing it could leave a guest
+/// hanging. Its lock on the volume group makes the commands of the next daemon wait for it.
 async fn change(args: &[&str]) -> Result<()> {
-    lvm(args).await?.text().map(drop)
+    let mut command = lvm();
+    command.args(args);
+    let operation = args.first().unwrap_or(&"lvm");
+    tool::run_to_completion(command, operation, "lvm2", TIMEOUT).await?.text().map(drop)
 }
 
 impl LvmThin {
-    /// Checks that this host has the thin pool.
+    /// Checks that this host has the thin pool, and activates it if the host has not.
     pub async fn open(spec: &LvmPool) -> Result<Self> {
         let (group, pool) = (spec.volume_group.clone(), spec.thin_pool.clone());
         let thin = Self { group, pool, rollback: tokio::sync::Mutex::default() };
+        if thin.find(&thin.pool).await?.is_some_and(|pool| pool.is_inactive_pool()) {
+            change(&["lvchange", "--activate", "y", &thin.location()]).await?;
+        }
         thin.usage().await?;
         Ok(thin)
     }
@@ -116,18 +150,21 @@ impl LvmThin {
         format!("{}/{name}", self.group)
     }
 
-    /// The volumes whose names start with `prefix`, which has no special characters but `.`.
-    async fn list(&self, prefix: &str) -> Result<Vec<LogicalVolume>> {
-        let select = format!("lv_name=~\"^{prefix}\"");
-        let format = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", FIELDS];
-        let args =
-            [&["lvs", "--select", &select][..], &format[..], &[self.group.as_str()][..]].concat();
-        let report: Report = lvm(&args).await?.json()?;
-        Ok(report.report.into_iter().flat_map(|section| section.lv).collect())
+    /// The names of the volumes that start with `prefix`.
+    async fn list(&self, prefix: &str) -> Result<Vec<String>> {
+        let listed = lvs(&["--noheadings", "-o", "lv_name", &self.group]).await?.text()?;
+        let names = listed.split_whitespace().filter(|name| name.starts_with(prefix));
+        Ok(names.map(str::to_owned).collect())
     }
 
+    /// Names the volume, because `--select` would query the kernel for all volumes of the group.
     async fn find(&self, name: &str) -> Result<Option<LogicalVolume>> {
-        Ok(self.list(name).await?.into_iter().find(|volume| volume.name == name))
+        let volume = self.qualified(name);
+        let output = lvs(&[&REPORT[..], &["-o", FIELDS, &volume]].concat()).await?;
+        if output.code != Some(0) && output.stderr.contains("Failed to find logical volume") {
+            return Ok(None);
+        }
+        Ok(output.json::<Report>()?.report.into_iter().flat_map(|section| section.lv).next())
     }
 
     async fn remove_one(&self, name: &str) -> Result<()> {
@@ -139,7 +176,7 @@ impl LvmThin {
     async fn finish_rollback(&self, name: &str) -> Result<bool> {
         let _guard = self.rollback.lock().await;
         let (volumes, replacement) = (self.list(name).await?, replacement_name(name));
-        let exists = |name: &str| volumes.iter().any(|volume| volume.name == name);
+        let exists = |name: &str| volumes.iter().any(|volume| volume == name);
         if !exists(name) && exists(&replacement) {
             self.rename(&replacement, name).await?;
         }
@@ -169,7 +206,8 @@ impl Backend for LvmThin {
             if !self.finish_rollback(name).await? {
                 return Ok(None);
             }
-            change(&["lvchange", "--activate", "y", &self.qualified(name)]).await?;
+            let volume = self.qualified(name);
+            change(&["lvchange", "--activate", "y", "--ignoreactivationskip", &volume]).await?;
         }
         Ok(Some(DiskSource::Block(device)))
     }
@@ -180,13 +218,14 @@ impl Backend for LvmThin {
 
     async fn create(&self, name: &str, size: Bytes) -> Result<()> {
         let (size, pool) = (format!("{}b", size.0), self.location());
-        change(&["lvcreate", "--name", name, "--virtualsize", &size, "--thinpool", &pool]).await
+        let volume = ["--name", name, "--virtualsize", &size, "--thinpool", &pool];
+        change(&[&CREATE[..], &volume].concat()).await
     }
 
     async fn create_clone(&self, from: &str, snapshot: Option<Uuid>, to: &str) -> Result<()> {
         let origin = snapshot.map_or_else(|| from.to_owned(), |tag| snapshot_name(from, tag));
         let origin = self.qualified(&origin);
-        change(&["lvcreate", "--snapshot", "--setactivationskip", "n", "--name", to, &origin]).await
+        change(&[&CREATE[..], &["--snapshot", "--name", to, &origin]].concat()).await
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
@@ -200,26 +239,33 @@ impl Backend for LvmThin {
     async fn remove(&self, name: &str) -> Result<()> {
         let (snapshots, replacement) = (format!("{name}_s"), replacement_name(name));
         let mut volumes = self.list(name).await?;
-        volumes.retain(|it| {
-            it.name == name || it.name == replacement || it.name.starts_with(&snapshots)
-        });
+        volumes.retain(|it| it == name || *it == replacement || it.starts_with(&snapshots));
         // The volume goes first: LVM refuses while it is open, and its snapshots then stay too.
-        volumes.sort_by_key(|volume| volume.name != name);
+        volumes.sort_by_key(|volume| volume != name);
         for volume in volumes {
-            self.remove_one(&volume.name).await?;
+            self.remove_one(&volume).await?;
         }
         Ok(())
     }
 
     async fn snapshots(&self, name: &str) -> Result<Vec<Uuid>> {
         let prefix = format!("{name}_s");
-        let tag = |volume: &LogicalVolume| volume.name.strip_prefix(&prefix)?.parse().ok();
+        let tag = |volume: &String| volume.strip_prefix(&prefix)?.parse().ok();
         Ok(self.list(&prefix).await?.iter().filter_map(tag).collect())
     }
 
     async fn take_snapshot(&self, name: &str, tag: Uuid) -> Result<()> {
-        let snapshot = snapshot_name(name, tag);
-        change(&["lvcreate", "--snapshot", "--name", &snapshot, &self.qualified(name)]).await
+        let (snapshot, origin) = (snapshot_name(name, tag), self.qualified(name));
+        change(&[
+            "lvcreate",
+            "--setactivationskip",
+            "y",
+            "--snapshot",
+            "--name",
+            &snapshot,
+            &origin,
+        ])
+        .await
     }
 
     async fn delete_snapshot(&self, name: &str, tag: Uuid) -> Result<()> {
@@ -245,7 +291,7 @@ mod tests {
 
     fn usage(attributes: &str, data: &str) -> Result<Usage> {
         let row = json!({
-            "lv_name": "thin", "lv_size": "1000000", "lv_attr": attributes, "data_percent": data,
+            "lv_size": "1000000", "lv_attr": attributes, "data_percent": data,
             "metadata_percent": "10.00",
         });
         serde_json::from_value::<LogicalVolume>(row).unwrap().pool_usage("vg/thin")
@@ -257,6 +303,7 @@ mod tests {
         assert_eq!(usage("twi-aotzD-", "99.99").unwrap().free, Bytes(0));
         assert!(usage("twi-aot---", "0.00").unwrap_err().message.contains("--zero y"));
         assert!(usage("twi-aotzM-", "0.00").unwrap_err().message.contains("metadata is full"));
+        assert!(usage("twi---tz--", "").unwrap_err().message.contains("is not active"));
         assert_eq!(usage("-wi-a-----", "").unwrap_err().message, "vg/thin is not a thin pool");
     }
 }

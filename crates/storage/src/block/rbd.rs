@@ -43,10 +43,15 @@ pub struct Rbd {
 }
 
 impl Rbd {
-    /// Writes the monitors and the plain `key` to a private file in `state_dir`.
+    /// Writes the monitors and the plain `key` to a private file in `state_dir`. Fails if they come
+    /// from this host's configuration and do not work, so that the next attempt reads them again.
     pub async fn open(spec: &RbdPool, key: Option<&str>, state_dir: &Path) -> Result<Self> {
         let config = config::write(spec, key, state_dir).await?;
-        Ok(Self { pool: spec.pool.clone(), user: spec.user().to_owned(), config })
+        let rbd = Self { pool: spec.pool.clone(), user: spec.user().to_owned(), config };
+        if spec.monitors.is_empty() {
+            rbd.usage().await?;
+        }
+        Ok(rbd)
     }
 
     async fn run(&self, program: &str, args: &[&str], limit: Duration) -> Result<ToolOutput> {

@@ -27,8 +27,18 @@ pub(super) async fn run(
     package: &str,
     limit: Duration,
 ) -> Result<ToolOutput> {
-    command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
-    die_with(&mut command, getpid());
+    die_with(command.kill_on_drop(true), getpid());
+    run_to_completion(command, operation, package, limit).await
+}
+
+/// Like [`run`], for a command that must not be killed. Only the wait for it ends after `limit`.
+pub(super) async fn run_to_completion(
+    mut command: Command,
+    operation: &str,
+    package: &str,
+    limit: Duration,
+) -> Result<ToolOutput> {
+    command.env("LC_ALL", "C").stdin(Stdio::null());
     let Ok(output) = tokio::time::timeout(limit, command.output()).await else {
         let message = format!("`{operation}` did not finish in {} s", limit.as_secs());
         return Err(Error::unavailable(message));
@@ -84,6 +94,21 @@ impl ToolOutput {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_command_that_must_complete_outlives_the_wait_for_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = Command::new("sh");
+        command.current_dir(&dir).args(["-c", "until [ -e go ]; do sleep 0.01; done; touch done"]);
+        assert!(run_to_completion(command, "sh", "dash", Duration::ZERO).await.is_err());
+        std::fs::write(dir.path().join("go"), "").unwrap();
+        let completed = async {
+            while !dir.path().join("done").exists() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_mins(1), completed).await.unwrap();
+    }
 
     #[test]
     fn errors_leave_out_log_lines() {

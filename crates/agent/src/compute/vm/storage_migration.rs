@@ -56,8 +56,25 @@ pub(super) async fn create_disks(
         let (pool, request) = volume_request(node, state, key, migration, disk).await?;
         prepare_incoming(node, pool.as_ref(), migration, disk).await?;
         pool.volumes().ensure_volume(&request).await?;
+        check_same_size(pool.as_ref(), &request, &disk.volume).await?;
     }
     Ok(())
+}
+
+/// A mirror needs disks of equal size, and LVM rounds sizes up.
+async fn check_same_size(pool: &dyn Pool, request: &PoolVolumeRequest, name: &Name) -> Result<()> {
+    let PoolVolumeRequest { uid, size, format, .. } = *request;
+    if !matches!(pool.volumes().source(uid, format).await?, DiskSource::Block(_)) {
+        return Ok(());
+    }
+    let rounded = pool.volumes().grow_volume(uid, format, size).await?;
+    if rounded == size {
+        return Ok(());
+    }
+    let message = format!("the size of volume \"{name}\" is not a whole number of LVM extents");
+    let mib = rounded.0.div_ceil(1 << 20);
+    Err(Error::conflict(message)
+        .hint(format!("run `novacron volume resize {name} {mib}MiB` first")))
 }
 
 /// Receives a disk's file.

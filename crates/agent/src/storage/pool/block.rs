@@ -8,10 +8,9 @@ use novacron_model::storage::pool::PoolUsage;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result, Secret};
 use novacron_storage::block::{Backend, BlockPool, LvmThin, Rbd};
-use novacron_storage::{ExportRequest, Exported, QemuImg, ReceiveMode, VolumeRequest, io_error};
+use novacron_storage::{QemuImg, ReceiveMode, io_error};
 use uuid::Uuid;
 
-use super::host::stream_file;
 use super::{
     ByteStream, Claim, Content, CopySource, ImageStore, Opening, Pool, PoolExportRequest,
     PoolVolumeRequest, Progress, VolumeClones, VolumeExports, VolumeSnapshots, VolumeStore,
@@ -42,11 +41,6 @@ impl Block {
     }
 }
 
-fn request(volume: &PoolVolumeRequest) -> VolumeRequest {
-    let PoolVolumeRequest { uid, size, format, image } = volume.clone();
-    VolumeRequest { uid, format, size, base: image }
-}
-
 #[async_trait]
 impl Pool for Block {
     async fn usage(&self) -> Result<PoolUsage> {
@@ -71,11 +65,15 @@ impl Pool for Block {
 #[async_trait]
 impl VolumeStore for Block {
     async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()> {
-        self.pool.ensure_volume(&request(volume)).await
+        self.pool.ensure_volume(&volume.into()).await
     }
 
     async fn source(&self, uid: Uuid, _format: DiskFormat) -> Result<DiskSource> {
         self.pool.source(uid).await
+    }
+
+    async fn exists(&self, uid: Uuid, _format: DiskFormat) -> Result<bool> {
+        self.pool.exists(uid).await
     }
 
     async fn grow_volume(&self, uid: Uuid, _format: DiskFormat, size: Bytes) -> Result<Bytes> {
@@ -153,10 +151,7 @@ impl VolumeClones for Block {
 #[async_trait]
 impl VolumeExports for Block {
     async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content> {
-        let PoolExportRequest { uid, format, backing, snapshot, into } = export.clone();
-        let request = ExportRequest { volume: uid, format, backing, snapshot, into };
-        let Exported { file, size } = self.pool.export_volume(&request).await?;
-        Ok(Content { size, bytes: stream_file(file) })
+        self.pool.export_volume(&export.into()).await.map(Content::from)
     }
 }
 
@@ -172,7 +167,7 @@ impl VolumeTransfers for Block {
         file: ByteStream,
         _keep: ReceiveMode,
     ) -> Result<()> {
-        self.pool.receive_volume(&request(volume), file).await
+        self.pool.receive_volume(&volume.into(), file).await
     }
 
     async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {

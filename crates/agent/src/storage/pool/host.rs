@@ -1,4 +1,4 @@
-//! Pools of `host::storage`: directories on this machine.
+//! Opens this machine's pools, and adapts directory pools to the agent's interface.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -15,8 +15,7 @@ use novacron_model::{Bytes, Error, Result};
 use novacron_storage::catalogue::Catalogue;
 use novacron_storage::image::{self, ImageFiles as HostFiles, Importer, Limits};
 use novacron_storage::{
-    DirPool, ExportRequest, Exported, Pool as HostPool, QemuImg, ReceiveMode, SharedPoolMember,
-    VolumeRequest, io_error,
+    DirPool, Exported, Pool as HostPool, QemuImg, ReceiveMode, SharedPoolMember, io_error,
 };
 use tokio_util::io::ReaderStream;
 use uuid::Uuid;
@@ -45,9 +44,7 @@ impl HostPools {
     pub fn new(data: impl Into<PathBuf>, qemu_img: QemuImg, limits: Limits) -> Self {
         Self { data: data.into(), qemu_img, limits, catalogue: Catalogue::default() }
     }
-}
 
-impl HostPools {
     /// Replaces the built-in image catalogue.
     #[must_use]
     pub fn with_catalogue(self, catalogue: Catalogue) -> Self {
@@ -130,8 +127,7 @@ impl Pool for Dir {
 #[async_trait]
 impl VolumeStore for Dir {
     async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()> {
-        let PoolVolumeRequest { uid, size, format, image } = volume.clone();
-        self.pool.ensure_volume(&VolumeRequest { uid, format, size, base: image }).await.map(drop)
+        self.pool.ensure_volume(&volume.into()).await.map(drop)
     }
 
     async fn source(&self, uid: Uuid, format: DiskFormat) -> Result<DiskSource> {
@@ -179,22 +175,18 @@ impl VolumeClones for Dir {
         original: &CopySource,
         progress: Progress,
     ) -> Result<()> {
-        let PoolVolumeRequest { uid, size, format, image } = volume.clone();
-        let request = VolumeRequest { uid, format, size, base: image };
+        let size = volume.size;
         let mut on_progress = |percent: u64| {
             progress(Live::at(step::COPY_DISK, size.0 / 100 * percent, size.0));
         };
-        self.pool.ensure_copy(&request, original, &mut on_progress).await.map(drop)
+        self.pool.ensure_copy(&volume.into(), original, &mut on_progress).await.map(drop)
     }
 }
 
 #[async_trait]
 impl VolumeExports for Dir {
     async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content> {
-        let PoolExportRequest { uid, format, backing, snapshot, into } = export.clone();
-        let request = ExportRequest { volume: uid, format, backing, snapshot, into };
-        let Exported { file, size } = self.pool.export_volume(&request).await?;
-        Ok(Content { size, bytes: stream_file(file) })
+        self.pool.export_volume(&export.into()).await.map(Content::from)
     }
 }
 
@@ -210,9 +202,7 @@ impl VolumeTransfers for Dir {
         file: ByteStream,
         keep: ReceiveMode,
     ) -> Result<()> {
-        let PoolVolumeRequest { uid, size, format, image } = volume.clone();
-        let request = VolumeRequest { uid, format, size, base: image };
-        self.pool.receive_volume(&request, file, keep).await.map(drop)
+        self.pool.receive_volume(&volume.into(), file, keep).await.map(drop)
     }
 
     async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
@@ -328,7 +318,13 @@ impl ImageStore for Dir {
     }
 }
 
-pub(super) fn stream_file(file: File) -> ByteStream {
+impl From<Exported> for Content {
+    fn from(Exported { file, size }: Exported) -> Self {
+        Self { size, bytes: stream_file(file) }
+    }
+}
+
+fn stream_file(file: File) -> ByteStream {
     let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(file), READ);
     let broken = |error| Error::internal(format!("the pool cannot be read: {error}"));
     chunks.map(move |chunk| chunk.map_err(broken)).boxed()

@@ -20,6 +20,12 @@ pub trait VolumeStore: Send + Sync {
     /// Where the volume's data is; an error if the data is missing.
     async fn source(&self, uid: Uuid, format: DiskFormat) -> Result<DiskSource>;
 
+    /// Whether the volume's data exists. A store that can tell an outage from a missing volume
+    /// fails during the outage.
+    async fn exists(&self, uid: Uuid, format: DiskFormat) -> Result<bool> {
+        Ok(self.source(uid, format).await.is_ok())
+    }
+
     /// Grows a block device, or another volume that no guest uses, to at least `size`; returns the
     /// new size.
     async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes>;

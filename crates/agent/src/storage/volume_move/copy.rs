@@ -13,7 +13,7 @@ use novacron_driver::Handle;
 use novacron_driver::backup::DiskLayers;
 use novacron_driver::disk_move::{DiskMove, MirrorStatus};
 use novacron_model::storage::disk_source::DiskSource;
-use novacron_model::storage::volume::DiskFormat;
+use novacron_model::storage::volume::{DiskFormat, VolumeData};
 use novacron_model::storage::volume_move::MoveReport;
 use novacron_model::task::{Live, step};
 use novacron_model::{Bytes, Error, Pool as PoolKind, Result};
@@ -25,6 +25,7 @@ use super::{CHECK_INTERVAL, Mover, POLL_INTERVAL};
 use crate::storage::pool::PoolVolumeRequest;
 use crate::storage::volume::{backing, grow};
 use crate::storage::volume_lock::VolumeLockGuard;
+use crate::storage::volume_usage;
 
 /// With less than this left, a mirror may be ready before the next regular check.
 const NEARLY_DONE: Bytes = Bytes::mib(256);
@@ -128,13 +129,22 @@ impl Mover<'_> {
         let Some(handle) = live else { return self.convert(&plan).await };
         if !is_adopted {
             if matches!(plan.to.source, DiskSource::Block(_)) {
-                // LVM rounds sizes up, and a mirror needs equal ones.
                 let rounded = to.volumes().grow_volume(uid, moving.to_format, size).await?;
-                grow(node, &state, self.volume, live, rounded).await?;
+                self.match_target_size(handle, rounded).await?;
             }
             self.driver()?.start_mirror(handle, &plan).await?;
         }
         self.follow_mirror(handle, &plan).await
+    }
+
+    /// Grows the source, because LVM rounds sizes up and a mirror needs equal ones. The source
+    /// keeps that size if the move fails, so it is reported at once.
+    async fn match_target_size(&self, guest: &Handle, size: Bytes) -> Result<()> {
+        let state = self.node.store.snapshot();
+        let size = Some(grow(self.node, &state, self.volume, Some(guest), size).await?);
+        let data = self.current(&state)?.status.data.filter(|data| data.size != size);
+        let Some(data) = data else { return Ok(()) };
+        volume_usage::report(self.node, &state, self.key, &VolumeData { size, ..data }).await
     }
 
     /// A raw disk keeps dirty bitmaps only in its guest's process.
