@@ -35,15 +35,19 @@ pub fn run_lifecycle(daemon: &Daemon, pool: &str, migrate: impl Fn()) {
     assert!(message.contains("would lose snapshot"), "{message}");
     writer::verify(daemon);
     writer::power_off(daemon);
+    // A rollback shrinks the volume to the size of its snapshot, and must grow it again.
+    daemon.run(&["volume", "resize", "data", "96MiB"]);
     daemon.run(&["snapshot", "restore", "web", "early", "--yes"]);
     daemon.run(&["start", "web"]);
     eventually("the rollback", || writer::first_lost_write(&writer::boots(daemon)).is_some());
     assert_eq!(pool_of(daemon), pool);
 
     daemon.run(&["delete", "web", "--yes", "--force"]);
+    assert_eq!(writer::assert_payload(daemon, "data"), 96 << 20);
     daemon.run(&["volume", "delete", "data", "--yes"]);
+    let size = daemon.json(&["volume", "show", "copy"])["status"]["data"]["size"].take();
     daemon.run(&["volume", "move", "copy", "--pool", "default"]);
-    writer::assert_payload(daemon, "copy");
+    assert_eq!(writer::assert_payload(daemon, "copy"), size);
     daemon.run(&["backup", "restore", "moved", "--disk", "data", "--as", "restored"]);
     writer::assert_payload(daemon, "restored");
     daemon.run(&["volume", "delete", "restored", "--yes"]);

@@ -85,7 +85,7 @@ fn a_volume_moves_between_rbd_pools_and_is_deleted_after_a_crash() {
     // This pool takes its monitors and its key from the node's own configuration.
     create_pool(&daemon, "second", &["--rbd", Ceph::POOL]);
     writer::start(&daemon, "ceph", &["--restart", "never"]);
-    daemon.run(&["volume", "move", "data", "--pool", "second"]);
+    writer::move_with_a_crash(&mut daemon, "second");
     writer::verify(&daemon);
     signal(pid_of(&daemon.vm("web")), Signal::KILL);
     daemon.run(&["delete", "web", "--yes", "--force"]);

@@ -7,17 +7,19 @@ use std::fs::File;
 use novacron_lab::{RootFs, TestHost, TestHostConfig};
 use novacron_model::storage::pool::{LvmPool, PoolKind, PoolSpec};
 
-use super::writer::{self, create_pool, pool_of};
+use super::writer::{self, backup_is_incremental, create_pool, pool_of};
 use super::{block_pools, pool_contract};
 use crate::cluster::membership::{server, token};
-use crate::support::daemon::{Daemon, guest, run_on_host};
+use crate::support::daemon::{Daemon, guest, list_dir, run_on_host};
 
 const SET_UP: &str = "
     mkdir /run/work
+    /lib/systemd/systemd-udevd --daemon
     export TMPDIR=/run/work NOVACRON_ON_TEST_HOST=1
     vgcreate vg0 /dev/vda
     lvcreate --type thin-pool --size 400M --name thin vg0
-    lvcreate --type thin-pool --size 16M --name tiny --errorwhenfull y vg0
+    lvcreate --type thin-pool --size 16M --name tiny vg0
+    lvchange --errorwhenfull y vg0/tiny
 ";
 
 /// Runs the named test on a test host. Returns `false` there, where the test must do its work.
@@ -27,7 +29,9 @@ fn ran_on_test_host(name: &str) -> bool {
     }
     let dir = tempfile::tempdir().unwrap();
     let disk = dir.path().join("disk");
-    File::create(&disk).unwrap().set_len(1 << 30).unwrap();
+    // A thin pool takes unused blocks before freed ones, so these must hold stale data too.
+    std::fs::write(&disk, vec![7; 128 << 20]).unwrap();
+    File::options().write(true).open(&disk).unwrap().set_len(1 << 30).unwrap();
     let mut config = TestHostConfig::new(guest("hostkernel"), RootFs::Outer);
     config.modules.extend(["virtio_blk", "crc32c_generic", "dm_thin_pool"].map(String::from));
     let drive = format!("file={},format=raw,if=virtio,cache=unsafe", disk.display());
@@ -79,7 +83,7 @@ fn a_full_thin_pool_pauses_its_guest_and_refuses_moves() {
     if ran_on_test_host("a_full_thin_pool_pauses_its_guest_and_refuses_moves") {
         return;
     }
-    let daemon = Daemon::start();
+    let mut daemon = Daemon::start();
     create_pool(&daemon, "tiny", &["--lvm", "vg0/tiny"]);
     writer::start(&daemon, "tiny", &[]);
     let message = daemon.fails_with(4, &["set", "web", "--ha", "restart"]);
@@ -99,11 +103,21 @@ fn a_full_thin_pool_pauses_its_guest_and_refuses_moves() {
     run_on_host("lvextend", &["--size", "128M", "vg0/tiny"]);
     daemon.run(&["resume", "web"]);
     writer::wait_for_writes(&daemon);
-    // A host may boot without activating its volumes.
+
+    // A booting host does not activate the guests' volumes, and may not activate the pool.
     writer::power_off(&daemon);
+    daemon.stop();
     run_on_host("vgchange", &["--activate", "n", "vg0"]);
+    run_on_host("vgchange", &["--activate", "ay", "vg0"]);
+    let active = list_dir("/dev/vg0".as_ref());
+    assert!(active.contains(&"filler".to_owned()), "{active:?}");
+    assert!(!active.iter().any(|name| name.starts_with("nc_")), "{active:?}");
+    run_on_host("vgchange", &["--activate", "n", "vg0"]);
+    daemon.up();
     daemon.run(&["start", "web"]);
     writer::wait_for_writes(&daemon);
+    daemon.run(&["volume", "move", "data", "--pool", "default"]);
+    writer::move_with_a_crash(&mut daemon, "tiny");
     writer::verify(&daemon);
 }
 
@@ -123,8 +137,11 @@ fn a_vm_migrates_between_thin_pools() {
     let mut b = server(dir.path(), "b", &["--join", &token]);
     b.up();
     create_pool(&a, "two", &["--lvm", "vg0/tiny"]);
+    writer::create_repository(&a);
+    assert!(!backup_is_incremental(&a, "first"));
     a.run(&["migrate", "web", "--pool", "two", "--max-downtime", "30s"]);
     writer::wait_for_writes(&a);
+    assert!(backup_is_incremental(&a, "migrated"));
     writer::power_off(&a);
     a.vm_until("web", "the source cleaned up", |vm| vm["status"]["left"][0].is_null());
     a.run(&["migrate", "web", "--pool", "one"]);

@@ -43,6 +43,7 @@ pub async fn check(spec: &PoolSpec) {
     }
     let tag = subject.a_snapshot_keeps_its_content(original).await;
     subject.clones_outlive_their_original(original, tag).await;
+    subject.a_new_volume_has_no_data_of_a_deleted_one().await;
 
     let path = dir.path().join("image.raw");
     std::fs::write(&path, vec![9; 1 << 20]).unwrap();
@@ -151,6 +152,19 @@ impl Subject {
         self.io(new.uid, &["read -P 3 0 2M", "read -P 0 2M 14M"]).await;
         for volume in [uid, old.uid, new.uid] {
             self.store().delete_volume(volume).await.unwrap();
+        }
+    }
+
+    /// A small write makes a thin pool allocate a whole block, which another volume had before.
+    async fn a_new_volume_has_no_data_of_a_deleted_one(&self) {
+        let boot_signature = ["write -P 7 0 8M", "write -P 0x55 510 1", "write -P 0xaa 511 1"];
+        let small_write = ["write -P 1 4k 4k", "read -P 0 0 4k", "read -P 0 8k 8184k"];
+        for commands in [boot_signature, small_write] {
+            let request = self.request();
+            self.store().ensure_volume(&request).await.unwrap();
+            self.io(request.uid, &commands).await;
+            self.store().delete_volume(request.uid).await.unwrap();
+            assert!(!self.store().exists(request.uid, self.format).await.unwrap());
         }
     }
 

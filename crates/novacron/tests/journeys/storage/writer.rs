@@ -74,11 +74,13 @@ pub fn verify(daemon: &Daemon) {
     assert_eq!(first_lost_write(&boots(daemon)), None);
 }
 
-pub fn assert_payload(daemon: &Daemon, volume: &str) {
+/// Checks the constant data of a volume that is not in use, and returns the volume's size.
+pub fn assert_payload(daemon: &Daemon, volume: &str) -> usize {
     let output = daemon.cli(&["volume", "export", volume, "-", "--format", "raw"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let is_intact = output.stdout[PAYLOAD_AT..].starts_with(&incompressible_bytes(1, PAYLOAD_MIB));
     assert!(is_intact && output.stdout.starts_with(WRITER), "volume {volume} is damaged");
+    output.stdout.len()
 }
 
 pub fn pool_of(daemon: &Daemon) -> String {
@@ -93,6 +95,16 @@ pub fn begin_move(daemon: &Daemon, pool: &str, bandwidth: &str) -> String {
         task["status"]["live"]["done"].as_u64().is_some_and(|done| done > 0)
     });
     task
+}
+
+/// Kills the daemon in the middle of a move, which the next daemon must finish.
+pub fn move_with_a_crash(daemon: &mut Daemon, pool: &str) {
+    let task = begin_move(daemon, pool, "1MiB");
+    daemon.kill();
+    daemon.up();
+    let result = outcome(daemon, &task);
+    assert_eq!(result["state"], "succeeded", "{result}");
+    assert_eq!(pool_of(daemon), pool);
 }
 
 /// Waits for a task to end, and returns its outcome.
