@@ -24,8 +24,9 @@ const DEVICES_MAX: usize = 64;
 
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(15);
-/// Hypervisors lock an account after a few failed logins. A change of the spec retries at once.
-const LOGIN_RETRY: Duration = Duration::from_mins(15);
+/// Hypervisors lock an account after a few failed logins, and listing too large an inventory is
+/// expensive. A change of the spec retries at once.
+const REJECTED_RETRY: Duration = Duration::from_mins(15);
 
 pub(crate) async fn run(session: &Session) {
     // The IDs of the VMs whose stored copy may be out of date.
@@ -42,7 +43,7 @@ pub(crate) async fn run(session: &Session) {
             }
             Err(error) => error,
         };
-        let is_rejected = error.code == Code::Unauthenticated;
+        let is_rejected = matches!(error.code, Code::Unauthenticated | Code::TooLarge);
         // One broken connection or expired session is not a loss of contact.
         if !std::mem::replace(&mut failed_before, true) && !is_rejected {
             continue;
@@ -51,7 +52,7 @@ pub(crate) async fn run(session: &Session) {
             warn!(%error, hypervisor = session.name(), "cannot record the loss of contact");
             sleep(RETRY_MIN).await;
         }
-        sleep(if is_rejected { LOGIN_RETRY } else { delay }).await;
+        sleep(if is_rejected { REJECTED_RETRY } else { delay }).await;
         delay = (delay * 2).min(RETRY_MAX);
     }
 }
@@ -63,6 +64,8 @@ async fn receive(session: &Session, stale: &mut BTreeSet<String>) -> Result<()> 
     }
     let changes = session.connected_driver()?.changes().await?;
     if changes.hosts.len() + changes.vms.len() > OBJECTS_MAX {
+        // In this session, the feed would report only changes to the listing that is dropped here.
+        session.connected_driver()?.close().await;
         let message = format!("the inventory has more than {OBJECTS_MAX} hosts and VMs");
         return Err(Error::new(Code::TooLarge, message).hint("limit what its user can see"));
     }

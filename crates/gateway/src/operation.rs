@@ -1,5 +1,6 @@
 //! Translates a decided operation into a call of the driver.
 
+use novacron_control::compute::hypervisor::inventory::Inventory;
 use novacron_control::compute::vm::remote::{ManagedVm, Operation};
 use novacron_driver::remote::{NewVm, PowerAction};
 use novacron_model::{Code, Error, Node, Result};
@@ -33,7 +34,10 @@ pub(crate) async fn perform(
             });
             Ok(())
         }
-        Operation::Delete => driver.delete(id).await,
+        Operation::Delete => {
+            check_disks_unshared(&session.view().inventory, id)?;
+            driver.delete(id).await
+        }
         Operation::PowerOn => driver.power(id, PowerAction::On).await,
         Operation::PowerOff => driver.power(id, PowerAction::Off).await,
         Operation::Pause => driver.power(id, PowerAction::Pause).await,
@@ -61,6 +65,19 @@ pub(crate) async fn perform(
     }
 }
 
+/// A deletion destroys all attached disks, including those that another VM also uses. The error
+/// does not name that VM, because it may belong to another tenant.
+fn check_disks_unshared(inventory: &Inventory, id: &str) -> Result<()> {
+    let others = inventory.vms.values().filter(|other| other.id != id);
+    let is_shared = |path: &str| {
+        !path.is_empty() && others.clone().flat_map(|it| &it.disks).any(|disk| disk.path == path)
+    };
+    let mut own = inventory.vms.get(id).into_iter().flat_map(|vm| &vm.disks);
+    let Some(disk) = own.find(|disk| is_shared(&disk.path)) else { return Ok(()) };
+    Err(Error::conflict(format!("disk \"{}\" is also attached to another VM", disk.path))
+        .hint("detach it with the hypervisor's tools, or use `novacron hypervisor release`"))
+}
+
 /// The name on the hypervisor. It survives a rename, and never matches another tool's snapshot.
 fn snapshot_name(uid: Uuid) -> String {
     format!("novacron-{uid}")
@@ -81,4 +98,25 @@ fn new_vm(session: &Session, state: &Snapshot, vm: &ManagedVm<'_>) -> Result<New
         networks: remote.networks,
         datastore: session.hypervisor.spec.datastore.clone(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use novacron_model::Bytes;
+    use novacron_model::compute::hypervisor::inventory::{DiskInfo, VmInfo};
+
+    use super::*;
+
+    #[test]
+    fn a_vm_that_shares_a_disk_is_not_deleted() {
+        let vm = |(id, path): (&str, &str)| {
+            let disk =
+                DiskInfo { path: path.into(), size: Bytes::gib(1), controller: "ide".into() };
+            (id.to_owned(), VmInfo { id: id.into(), disks: vec![disk], ..VmInfo::default() })
+        };
+        let vms = [("1", "[a] x.vmdk"), ("2", "[a] x.vmdk"), ("3", "[b] x.vmdk")].map(vm).into();
+        let inventory = Inventory { vms, ..Inventory::default() };
+        assert!(check_disks_unshared(&inventory, "1").is_err());
+        assert!(check_disks_unshared(&inventory, "3").is_ok());
+    }
 }
