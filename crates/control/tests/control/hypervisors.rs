@@ -159,6 +159,9 @@ fn another_vm_that_reuses_the_id_is_never_modified() {
     let task = fixture.stop();
     assert_eq!(fixture.reconcile(), []);
     assert!(fixture.world.outcome(task).contains("no longer exists"));
+    let body = serde_json::from_value(json!({"name": "copy"})).unwrap();
+    let cloned = fixture.world.vm_action("db", |request, db| vm::clone(request, db, &body));
+    assert!(error_text(cloned).contains("no longer exists"));
     fixture.world.set::<Vm>("db", &json!({"protected": false})).unwrap();
     fixture.world.delete::<Vm>("db", true).unwrap();
     assert_eq!(fixture.reconcile(), []);

@@ -5,7 +5,7 @@ use novacron_model::compute::hypervisor::HypervisorState;
 use novacron_model::compute::hypervisor::discovered;
 use novacron_model::compute::hypervisor::inventory::VmInfo;
 use novacron_model::compute::vm::remote::{RemoteSpec, RemoteStatus};
-use novacron_model::compute::vm::{Firmware, Placement, ROOT_DISK, Run, VmSpec, VmStatus};
+use novacron_model::compute::vm::{Firmware, Placement, ROOT_DISK, Run, VmSpec, VmState, VmStatus};
 use novacron_model::request::{CloneRequest, Draft, DraftMeta};
 use novacron_model::task::Action;
 use novacron_model::text::excerpt;
@@ -68,6 +68,11 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     else {
         return Err(Error::conflict(format!("VM \"{}\" has not been created yet", vm.name())));
     };
+    // Its ID may now be that of a VM which NovaCron does not manage.
+    if vm.status.state == VmState::Failed {
+        let message = format!("VM \"{}\" no longer exists on its hypervisor", vm.name());
+        return Err(Error::conflict(message));
+    }
     let hypervisor = usable_hypervisor(request, &vm.spec, remote.hypervisor.as_ref())?;
     let host = object::expect::<Node>(request.state, None, host.as_str())?;
     let mut spec = VmSpec { run: body.run, protected: false, ..vm.spec.clone() };
