@@ -1,12 +1,14 @@
 //! Admission and scheduling of VMs whose driver is not QEMU.
 
+use novacron_control::backup::restore;
 use novacron_control::compute::scheduler::explain;
 use novacron_control::compute::vm;
 use novacron_model::cluster::node::HypervisorReport;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Bytes, Code, Node, Secret, Snapshot, Vm, Volume};
-use serde_json::{Value, json};
+use novacron_model::{Backup, Bytes, Code, Node, Secret, Snapshot, Vm, Volume};
+use serde_json::{Value, from_value, json};
 
+use super::backup_fixture::Site;
 use super::fixture::World;
 
 /// The larger node `n1` has only QEMU, and `n2` only containerd.
@@ -81,6 +83,32 @@ fn a_container_mounts_only_new_raw_volumes() {
     }
     world.create::<Vm>("web", mounted("/srv")).unwrap();
     assert_eq!(world.get::<Volume>("web-data").spec.format, DiskFormat::Raw);
+}
+
+#[test]
+fn a_backup_is_neither_restored_into_a_container_nor_attached_to_it() {
+    let mut site = Site::new(&["web"]);
+    site.world.create::<Backup>("one", json!({"vm": "web", "repository": "vault"})).unwrap();
+    site.settle();
+    let world = &mut site.world;
+    let mut report = world.get::<Node>("n1").status.report.unwrap();
+    let qemu = report.hypervisors[0].clone();
+    report.hypervisors.push(HypervisorReport { driver: "containerd".into(), ..qemu });
+    world.report(&world.key::<Node>("n1"), "report", &report);
+    let settings = json!({"image": "nginx", "mounts": [{"disk": "root", "path": "/srv"}]});
+    let disks = json!([{"name": "root", "size": 1 << 30}]);
+    world.create::<Vm>("app", container(&json!({"disks": disks, "container": settings}))).unwrap();
+
+    let backup = world.get::<Backup>("one");
+    let in_place = from_value(json!({"name": "app", "in_place": true})).unwrap();
+    let attached = from_value(json!({"vm": "app"})).unwrap();
+    for refused in [
+        world.submit(|request| restore::restore(request, &backup, &in_place)),
+        world.submit(|request| restore::attach(request, &backup, &attached)),
+        world.create::<Backup>("two", json!({"vm": "app", "repository": "vault"})),
+    ] {
+        assert_eq!(refused.unwrap_err().message, "driver containerd does not support backups");
+    }
 }
 
 #[test]
