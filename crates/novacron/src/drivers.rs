@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use novacron_driver::{Hypervisor, MissingDriver};
-use novacron_driver_container::ContainerDriver;
 use novacron_driver_container::engine::Engine;
+use novacron_driver_container::{ContainerDriver, RegistryPolicy, SLIRP_GROUP};
 use novacron_driver_containerd::Containerd;
 use novacron_driver_docker::Docker;
 use novacron_driver_qemu::doctor::{Finding, Verdict};
@@ -49,6 +49,11 @@ pub async fn open(
     let qemu = Arc::new(MissingDriver::new(Driver::Qemu));
     let mut drivers = HostDrivers { qemu, others: Vec::new(), guest_user: None };
     drivers.others.extend(open_containers(&config.containers, data).await?);
+    if !drivers.others.is_empty() {
+        // Without QEMU, the firewall need not treat root as a guest, which would block the
+        // connections of load balancers to managed networks.
+        drivers.guest_user = Some(|_| SLIRP_GROUP);
+    }
     if !config.qemu.enabled {
         return Ok(drivers);
     }
@@ -81,8 +86,11 @@ async fn open_containers(
     ensure!(is_root || engines.is_empty(), "[containers] needs a daemon that runs as root");
     let mut drivers: Vec<Arc<dyn Hypervisor>> = Vec::new();
     for engine in engines {
-        let insecure = settings.insecure_registries.clone();
-        drivers.push(Arc::new(ContainerDriver::new(engine, data.path(), insecure).await));
+        let registries = RegistryPolicy {
+            insecure: settings.insecure_registries.clone(),
+            is_denied: |address| novacron_alerting::guard::is_denied(address, &[], &[]),
+        };
+        drivers.push(Arc::new(ContainerDriver::new(engine, data.path(), registries).await));
     }
     Ok(drivers)
 }

@@ -1,21 +1,24 @@
 //! Brings a container's image into the engine, and removes unused ones.
 //!
 //! An image is stored under the digest of its configuration, never under a name that a user chose.
-//! That digest is read from the source for every new container. A project therefore cannot replace
-//! another's image, or use it without access to its source.
+//! That digest is read from the source for every new container, and each source must deliver the
+//! layers once, even if the engine has them. A project therefore cannot replace another's image, or
+//! use it by knowing only its digests.
 
 mod archive;
+mod layers;
 mod manifest;
 mod registry;
 
 use std::collections::HashMap;
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use novacron_driver::ContainerImage;
-use novacron_model::{Code, Error, Result};
+use novacron_model::{Bytes, Code, Error, Result};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -26,11 +29,15 @@ use archive::{Archive, ArchiveWriter};
 use manifest::Descriptor;
 use registry::{Registries, Repository};
 
+pub use registry::RegistryPolicy;
+
 /// How long an image stays in the engine after its last container was deleted.
 const RETENTION: Duration = Duration::from_hours(24);
 const FETCH_TIMEOUT: Duration = Duration::from_mins(30);
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const STAGED: &str = "image.tar";
+/// A staged image leaves this much space in the data directory, which also holds the node's state.
+const FREE_SPACE_MIN: Bytes = Bytes::mib(256);
 
 /// An image for Linux on x86-64.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,7 +133,8 @@ enum Source {
 }
 
 pub(crate) struct Images {
-    /// Has an empty file per loaded image, which was last modified when the image was last in use.
+    /// Has a file per loaded image, which was last modified when the image was last in use. Each
+    /// line identifies a source that has delivered the image's layers.
     dir: PathBuf,
     registries: Registries,
     /// An image is loaded once, even if several containers wait for it.
@@ -134,8 +142,8 @@ pub(crate) struct Images {
 }
 
 impl Images {
-    pub fn new(dir: PathBuf, insecure_registries: Vec<String>) -> Self {
-        Self { dir, registries: Registries::new(insecure_registries), loading: Mutex::default() }
+    pub fn new(dir: PathBuf, policy: RegistryPolicy) -> Self {
+        Self { dir, registries: Registries::new(policy), loading: Mutex::default() }
     }
 
     /// Reads the image's description from its source, and loads the image if the engine lacks it.
@@ -172,18 +180,33 @@ impl Images {
         };
         let image = manifest::parse_config(&config, layers.len())?;
         self.mark_used(&image.id)?;
-        if engine.has_image(&image).await? {
+        let source_id = source_id(from);
+        // A slow source of another project must not hold up this one.
+        let lock = self.lock_of(format!("{} {source_id}", image.id));
+        let _guard = lock.lock().await;
+        let is_verified = self.is_verified(&image.id, &source_id);
+        if is_verified && engine.has_image(&image).await? {
             return Ok(image);
         }
-        // A slow source of another project must not hold up this one.
-        let lock = self.lock_of(format!("{} {}", image.id, source_name(from)));
-        let _guard = lock.lock().await;
+        let path = dir.path.join(STAGED);
+        check_space(&dir.path, &layers)?;
+        stage(source, (&image, &config), &layers, &path).await?;
+        let (staged, diff_ids) = (path.clone(), image.diff_ids.clone());
+        crate::blocking(move || layers::verify(&Archive::open(staged)?, &diff_ids)).await?;
         if !engine.has_image(&image).await? {
-            let path = dir.path.join(STAGED);
-            stage(source, (&image, &config), &layers, &path).await?;
             engine.load_image(&image, &path).await?;
         }
+        if !is_verified {
+            let line = format!("{source_id}\n");
+            let written = self.mark_used(&image.id)?.write_all(line.as_bytes());
+            written.map_err(io_error(&self.dir))?;
+        }
         Ok(image)
+    }
+
+    fn is_verified(&self, id: &str, source_id: &str) -> bool {
+        let sources = fs::read_to_string(self.dir.join(id)).unwrap_or_default();
+        sources.lines().any(|line| line == source_id)
     }
 
     fn lock_of(&self, key: String) -> Arc<tokio::sync::Mutex<()>> {
@@ -194,10 +217,11 @@ impl Images {
         lock
     }
 
-    fn mark_used(&self, id: &str) -> Result<()> {
+    /// Returns the image's file, open for appending.
+    fn mark_used(&self, id: &str) -> Result<fs::File> {
         fs::create_dir_all(&self.dir)
-            .and_then(|()| fs::File::create(self.dir.join(id)))
-            .and_then(|file| file.set_modified(std::time::SystemTime::now()))
+            .and_then(|()| fs::File::options().create(true).append(true).open(self.dir.join(id)))
+            .and_then(|file| file.set_modified(std::time::SystemTime::now()).map(|()| file))
             .map_err(io_error(&self.dir))
     }
 
@@ -205,7 +229,7 @@ impl Images {
     pub async fn prune(&self, engine: &dyn Engine, containers: &[ContainerDir]) {
         for dir in containers {
             let marked = dir.read::<RootRecord>(ROOT_FILE).and_then(|record| {
-                record.map_or(Ok(()), |record| self.mark_used(&record.image.id))
+                record.map_or(Ok(()), |record| self.mark_used(&record.image.id).map(drop))
             });
             if marked.is_err() {
                 return;
@@ -222,11 +246,25 @@ impl Images {
     }
 }
 
-fn source_name(image: &ContainerImage) -> String {
+/// Identifies a repository, which is the unit of a registry's permissions, or an imported image.
+fn source_id(image: &ContainerImage) -> String {
     match image {
-        ContainerImage::Registry { reference, .. } => reference.registry.clone(),
+        ContainerImage::Registry { reference, .. } => {
+            digest_of(format!("{}/{}", reference.registry, reference.repository).as_bytes())
+        }
         ContainerImage::Archive { uid, .. } => uid.to_string(),
     }
+}
+
+fn check_space(dir: &Path, layers: &[Descriptor]) -> Result<()> {
+    let size = Bytes(layers.iter().map(|layer| layer.size).sum());
+    let stat = rustix::fs::statvfs(dir).map_err(|error| io_error(dir)(error.into()))?;
+    if stat.f_bavail.saturating_mul(stat.f_frsize) >= size.0 + FREE_SPACE_MIN.0 {
+        return Ok(());
+    }
+    let size = size.round_up(Bytes::MIB);
+    let message = format!("the node's data directory has no space for an image of {size}");
+    Err(Error::new(Code::StorageFull, message))
 }
 
 fn is_expired(marker: &Path) -> bool {
@@ -242,7 +280,7 @@ async fn stage(
     path: &Path,
 ) -> Result<()> {
     let mut writer = ArchiveWriter::create(path).await?;
-    let names: Vec<String> = (0..layers.len()).map(|n| format!("layer-{n}")).collect();
+    let names: Vec<String> = (0..layers.len()).map(layers::file_name).collect();
     let list = serde_json::json!([
         {"Config": "config.json", "RepoTags": [image.name()], "Layers": names}
     ]);

@@ -42,7 +42,8 @@ use dir::{RUN_FILE, RunRecord};
 use engine::{Engine, Status};
 
 pub use dir::{ContainerDir, blocking, io_error};
-pub use image::{Image, ImageConfig};
+pub use image::{Image, ImageConfig, RegistryPolicy};
+pub use network::SLIRP_GROUP;
 
 /// How many containers are created at the same time.
 const STARTS: usize = 4;
@@ -67,12 +68,7 @@ pub struct ContainerDriver {
 
 impl ContainerDriver {
     /// Succeeds even if the engine is down, because it may start after the daemon.
-    /// `insecure_registries` lists the `HOST:PORT` of the registries that are reached without TLS.
-    pub async fn new(
-        engine: Arc<dyn Engine>,
-        data_dir: &Path,
-        insecure_registries: Vec<String>,
-    ) -> Self {
+    pub async fn new(engine: Arc<dyn Engine>, data_dir: &Path, registries: RegistryPolicy) -> Self {
         let driver = engine.driver().as_str();
         let version = tokio::time::timeout(VERSION_TIMEOUT, engine.version()).await;
         let version = version.ok().and_then(Result::ok).unwrap_or_else(|| {
@@ -92,7 +88,7 @@ impl ContainerDriver {
                 cpu: None,
                 machine_types: Vec::new(),
             },
-            images: image::Images::new(root.join("images"), insecure_registries),
+            images: image::Images::new(root.join("images"), registries),
             engine,
             root,
             boot_id: novacron_host::hardware::boot_id(),

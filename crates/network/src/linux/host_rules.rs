@@ -75,6 +75,8 @@ pub(super) fn chains(
         let guests = set([GUEST_USERS].into_iter().chain(guests_are_root.then_some("0")));
         let to_ports = format!("ct original ip daddr {HOST_BLOCK} ip daddr != 255.255.255.255");
         output.push(format!("meta skuid {guests} ct state new {to_ports} reject"));
+        // The user-mode network of a container runs as root, in a guest's group.
+        output.push(format!("meta skgid {GUEST_USERS} ct state new {to_ports} reject"));
         chains.push(base_chain("forwarding", "filter hook forward priority -1", &forward(desired)));
         chains.extend(translation(desired));
     }

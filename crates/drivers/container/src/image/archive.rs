@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -88,6 +88,14 @@ impl Archive {
         let file = File::open(&self.path).map_err(io_error(&self.path))?;
         file.read_exact_at(&mut bytes, offset).map_err(damaged)?;
         Ok(bytes)
+    }
+
+    /// The content of a file in the archive.
+    pub fn reader(&self, name: &str) -> Result<io::Take<File>> {
+        let (offset, size) = self.find(name)?;
+        let mut file = File::open(&self.path).map_err(io_error(&self.path))?;
+        file.seek(SeekFrom::Start(offset)).map_err(io_error(&self.path))?;
+        Ok(Read::take(file, size))
     }
 
     pub async fn copy(&self, layer: &Descriptor, to: &mut ArchiveWriter) -> Result<()> {

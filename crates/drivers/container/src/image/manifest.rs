@@ -11,7 +11,7 @@ pub const DOCUMENT_MAX: u64 = 4 << 20;
 /// How deeply indexes may be nested.
 pub const DEPTH_MAX: usize = 4;
 const LAYERS_MAX: usize = 128;
-const IMAGE_MAX: Bytes = Bytes::gib(64);
+pub const IMAGE_MAX: Bytes = Bytes::gib(64);
 const PLATFORM: (&str, &str) = ("linux", "amd64");
 
 /// A configuration's bytes, and the layers from the lowest.
@@ -65,9 +65,15 @@ pub fn parse(bytes: &[u8]) -> Result<Document> {
         Fields { manifests: Some(mut entries), .. } => {
             entries.retain(|entry| entry.platform.as_ref().is_none_or(Platform::is_supported));
             // A variant such as `v3` needs a newer CPU.
-            entries.sort_by_key(|entry| entry.platform.as_ref().map(|it| it.variant.clone()));
-            let missing = || damaged("it has no version for linux/amd64");
-            entries.into_iter().next().map(Document::Index).ok_or_else(missing)
+            entries.sort_by_key(|entry| {
+                (entry.platform.is_none(), entry.platform.as_ref().map(|it| it.variant.clone()))
+            });
+            let best =
+                entries.first().ok_or_else(|| damaged("it has no version for linux/amd64"))?;
+            if best.platform.is_none() && entries.iter().any(|other| other.digest != best.digest) {
+                return Err(damaged("its index lists several images").hint("export only one"));
+            }
+            Ok(Document::Index(best.clone()))
         }
         Fields { config: Some(config), layers: Some(layers), .. } => {
             check_size(&layers).map(|()| Document::Manifest { config, layers })
@@ -134,9 +140,20 @@ mod tests {
             entry("2", &json!({"os": "linux", "architecture": "arm64"})),
             entry("3", &json!({"os": "linux", "architecture": "amd64", "variant": "v3"})),
             entry("4", &json!({"os": "linux", "architecture": "amd64"})),
+            entry("5", &Value::Null),
         ]});
         let Ok(Document::Index(found)) = parse(index.to_string().as_bytes()) else { panic!() };
         assert!(found.digest.ends_with('4'));
+    }
+
+    #[test]
+    fn an_index_of_several_images_is_refused() {
+        let is_read = |digits: [&str; 2]| {
+            let index = json!({"manifests": digits.map(|digit| entry(digit, &Value::Null))});
+            parse(index.to_string().as_bytes()).is_ok()
+        };
+        assert!(is_read(["1", "1"]), "one image with two tags");
+        assert!(!is_read(["1", "2"]));
     }
 
     #[test]

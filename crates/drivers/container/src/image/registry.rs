@@ -1,41 +1,42 @@
 //! A client for the pull side of the OCI distribution API, with basic and token authentication.
 //!
-//! Users choose the registry. Every request, also to a redirect or a token service, uses verified
-//! TLS unless the node's settings exempt its host, and no response text reaches a user.
+//! Users choose the registry, so no response text reaches a user, and [`guard`] restricts the
+//! addresses.
+
+mod guard;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use novacron_driver::RegistryCredentials;
 use novacron_model::compute::vm::container::ImageReference;
 use novacron_model::{Code, Error, Result};
 use reqwest::header::{ACCEPT, WWW_AUTHENTICATE};
-use reqwest::redirect::Policy;
-use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
+use reqwest::{RequestBuilder, Response, StatusCode, Url};
 use sha2::{Digest, Sha256};
 use tokio::sync::OnceCell;
 
 use super::archive::ArchiveWriter;
 use super::manifest::{self, DEPTH_MAX, DOCUMENT_MAX, Descriptor, Document, Parts};
 use super::{damaged, hex};
+use guard::GuardedClient;
+
+pub use guard::RegistryPolicy;
 
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
      application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, \
      application/vnd.docker.distribution.manifest.v2+json";
-const REDIRECTS_MAX: usize = 5;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-const READ_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub struct Registries {
-    /// `HOST:PORT` of the registries that are reached without TLS.
-    insecure: Arc<[String]>,
-    client: OnceCell<Client>,
+    policy: Arc<RegistryPolicy>,
+    /// For the registries that the settings list.
+    listed: OnceCell<GuardedClient>,
+    unlisted: OnceCell<GuardedClient>,
 }
 
 impl Registries {
-    pub fn new(insecure: Vec<String>) -> Self {
-        Self { insecure: insecure.into(), client: OnceCell::new() }
+    pub fn new(policy: RegistryPolicy) -> Self {
+        Self { policy: Arc::new(policy), listed: OnceCell::new(), unlisted: OnceCell::new() }
     }
 
     pub async fn open(
@@ -43,45 +44,26 @@ impl Registries {
         reference: &ImageReference,
         credentials: Option<RegistryCredentials>,
     ) -> Result<Repository> {
-        let insecure = self.insecure.clone();
+        let (policy, is_listed) =
+            (self.policy.clone(), self.policy.insecure.contains(&reference.registry));
+        let (cell, scheme) =
+            if is_listed { (&self.listed, "http") } else { (&self.unlisted, "https") };
         // Building a client reads the host's CA certificates.
-        let build = move || crate::blocking(move || build_client(insecure));
-        let client = self.client.get_or_try_init(build).await?.clone();
+        let build = move || crate::blocking(move || GuardedClient::new(policy, is_listed));
         let host = match reference.registry.as_str() {
             "docker.io" => "registry-1.docker.io",
             other => other,
         };
-        let scheme = if self.insecure.contains(&reference.registry) { "http" } else { "https" };
+        let base = Url::parse(&format!("{scheme}://{host}/v2/{}", reference.repository));
+        let invalid = |_| Error::invalid("spec.container.image", "the registry's name is invalid");
         Ok(Repository {
-            client,
-            insecure: self.insecure.clone(),
-            base: format!("{scheme}://{host}/v2/{}", reference.repository),
+            client: cell.get_or_try_init(build).await?.clone(),
+            base: base.map_err(invalid)?,
             reference: reference.clone(),
             credentials,
             authorization: Authorization::Anonymous,
         })
     }
-}
-
-fn build_client(insecure: Arc<[String]>) -> Result<Client> {
-    let policy = Policy::custom(move |attempt| {
-        if attempt.previous().len() <= REDIRECTS_MAX && is_allowed(&insecure, attempt.url()) {
-            attempt.follow()
-        } else {
-            attempt.error("it redirects too often, or to an address without TLS")
-        }
-    });
-    Client::builder()
-        .redirect(policy)
-        .connect_timeout(CONNECT_TIMEOUT)
-        .read_timeout(READ_TIMEOUT)
-        .user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION")))
-        .build()
-        .map_err(|error| Error::unavailable(format!("cannot create an HTTPS client: {error}")))
-}
-
-fn is_allowed(insecure: &[String], url: &Url) -> bool {
-    url.scheme() == "https" || insecure.iter().any(|exempt| exempt == url.authority())
 }
 
 enum Authorization {
@@ -92,9 +74,8 @@ enum Authorization {
 
 /// A session with one repository of a registry.
 pub struct Repository {
-    client: Client,
-    insecure: Arc<[String]>,
-    base: String,
+    client: GuardedClient,
+    base: Url,
     reference: ImageReference,
     credentials: Option<RegistryCredentials>,
     authorization: Authorization,
@@ -157,8 +138,7 @@ impl Repository {
     async fn get(&mut self, path: &str) -> Result<Response> {
         let mut response = self.send(path).await?;
         // A challenge from the target of a redirect must not receive the credentials.
-        let is_direct =
-            Url::parse(&self.base).is_ok_and(|base| base.origin() == response.url().origin());
+        let is_direct = self.base.origin() == response.url().origin();
         if response.status() == StatusCode::UNAUTHORIZED && is_direct {
             let challenge = response.headers().get(WWW_AUTHENTICATE);
             let challenge = challenge.and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -170,7 +150,9 @@ impl Repository {
     }
 
     async fn send(&self, path: &str) -> Result<Response> {
-        let request = self.client.get(format!("{}/{path}", self.base));
+        let mut url = self.base.clone();
+        url.set_path(&format!("{}/{path}", self.base.path()));
+        let request = self.client.get(url).map_err(|reason| self.cannot_pull(&reason))?;
         let request = match &self.authorization {
             Authorization::Anonymous => request,
             Authorization::Basic => self.with_credentials(request),
@@ -194,13 +176,13 @@ impl Repository {
             Error::unavailable(format!("the token service of {} {reason}", self.reference.registry))
         };
         let realm = parameter(challenge, "realm").and_then(|realm| Url::parse(realm).ok());
-        let realm = realm.filter(|url| is_allowed(&self.insecure, url));
-        let mut url = realm.ok_or_else(|| refused("has no HTTPS address"))?;
+        let mut url = realm.ok_or_else(|| refused("has no address"))?;
         let scope = format!("repository:{}:pull", self.reference.repository);
         url.query_pairs_mut()
             .append_pair("scope", &scope)
             .extend_pairs(parameter(challenge, "service").map(|service| ("service", service)));
-        let response = self.with_credentials(self.client.get(url)).send().await;
+        let request = self.client.get(url).map_err(|it| refused(&format!("is refused: {it}")))?;
+        let response = self.with_credentials(request).send().await;
         let response = self.check(response.map_err(|error| self.failed(&error))?)?;
         let body: serde_json::Value =
             serde_json::from_slice(&self.read(response).await?).unwrap_or_default();
@@ -228,6 +210,10 @@ impl Repository {
         while let Some(source) = cause.source() {
             cause = source;
         }
+        self.cannot_pull(&cause)
+    }
+
+    fn cannot_pull(&self, cause: &dyn std::fmt::Display) -> Error {
         Error::unavailable(format!("cannot pull image {}: {cause}", self.reference))
             .hint("a registry without TLS must be in the node's insecure_registries")
     }
@@ -250,6 +236,10 @@ mod tests {
 
     use super::*;
     use crate::image::digest_of;
+
+    fn registries(insecure: Vec<String>) -> Registries {
+        Registries::new(RegistryPolicy { insecure, is_denied: |address| address.is_loopback() })
+    }
 
     /// Responds like Docker Hub: it wants a token, and redirects requests for blobs.
     fn respond(request: &str, address: &str) -> (String, String) {
@@ -286,7 +276,7 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(serve(listener, address.clone()));
         let reference: ImageReference = format!("{address}/app").parse().unwrap();
-        let registries = Registries::new(vec![address]);
+        let registries = registries(vec![address]);
         let alice = RegistryCredentials { username: "a".to_owned(), password: "b".to_owned() };
         let mut signed_in = registries.open(&reference, Some(alice)).await.unwrap();
         assert_eq!(signed_in.describe().await.unwrap().0, b"{}");
@@ -301,10 +291,17 @@ mod tests {
         assert_eq!(parameter(challenge, "service"), Some("hub"));
     }
 
-    #[test]
-    fn plain_http_needs_an_exemption_for_its_port() {
-        let allowed = |url: &str| is_allowed(&["a.test:5000".to_owned()], &url.parse().unwrap());
-        assert!(allowed("https://b.test/") && allowed("http://a.test:5000/token"));
-        assert!(!allowed("http://a.test/") && !allowed("http://a.test:5000@b.test/"));
+    #[tokio::test]
+    async fn an_unlisted_registry_on_a_denied_address_gets_no_connection() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let (port, registries) = (listener.local_addr().unwrap().port(), registries(Vec::new()));
+        for host in ["127.0.0.1", "localhost", "0x7f.1"] {
+            let reference: ImageReference = format!("{host}:{port}/app").parse().unwrap();
+            let mut repository = registries.open(&reference, None).await.unwrap();
+            let error = repository.describe().await.unwrap_err();
+            assert!(error.message.contains("loopback"), "{error}");
+        }
+        assert!(listener.accept().is_err());
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use novacron_driver::contract::Fixture;
 use novacron_driver::{Boot, Container, ContainerImage, Handle, Hypervisor, Machine};
-use novacron_driver_container::ContainerDriver;
 use novacron_driver_container::engine::Engine;
+use novacron_driver_container::{ContainerDriver, RegistryPolicy};
 use novacron_driver_containerd::Containerd;
 use novacron_driver_docker::Docker;
 use novacron_lab::ContainerHost;
@@ -40,7 +40,8 @@ impl Host {
 #[async_trait]
 impl Fixture for Host {
     async fn driver(&self) -> Box<dyn Hypervisor> {
-        Box::new(ContainerDriver::new(self.engine.clone(), &self.lab.path("data"), vec![]).await)
+        let none = RegistryPolicy { insecure: Vec::new(), is_denied: |_| true };
+        Box::new(ContainerDriver::new(self.engine.clone(), &self.lab.path("data"), none).await)
     }
 
     fn machine(&self) -> Machine {

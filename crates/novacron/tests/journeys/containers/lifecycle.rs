@@ -4,11 +4,12 @@ use novacron_lab::ContainerHost;
 use serde_json::json;
 
 use super::fixture::{Fixture, for_each_engine, web_server};
-use crate::support::daemon::{alive, list_dir, pid_of, state_of};
+use crate::support::daemon::{alive, list_dir, pid_of, run_on_host, state_of};
 
 for_each_engine! {
     a_container_goes_through_its_lifecycle
     a_private_image_needs_its_credentials_every_time
+    an_image_cannot_borrow_the_layers_of_another
     volumes_outlive_the_root_file_system
 }
 
@@ -68,6 +69,21 @@ fn a_private_image_needs_its_credentials_every_time(lab: &mut Fixture) {
         let refused = lab.try_launch(&format!("{image} {args}"), password);
         assert!(String::from_utf8_lossy(&refused.stderr).contains("denied access"), "{refused:?}");
     }
+}
+
+fn an_image_cannot_borrow_the_layers_of_another(lab: &mut Fixture) {
+    lab.import_web_server();
+    lab.launch("web one");
+    // It has the configuration of the running image, but not its layer.
+    let (dir, tar) = (lab.host.path("web"), lab.host.path("hollow.tar"));
+    let manifest = json!([{"Config": "config", "Layers": ["empty"]}]);
+    std::fs::write(dir.join("manifest.json"), manifest.to_string()).unwrap();
+    std::fs::write(dir.join("empty"), [0; 1024]).unwrap();
+    let [dir, tar] = [&dir, &tar].map(|path| path.to_str().unwrap());
+    run_on_host("tar", &["-C", dir, "-cf", tar, "manifest.json", "config", "empty"]);
+    let refused = lab.try_launch(&format!("{tar} two --restart never"), "");
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(message.contains("layer 1 does not match"), "{refused:?}");
 }
 
 fn volumes_outlive_the_root_file_system(lab: &mut Fixture) {

@@ -20,6 +20,25 @@ fn a_managed_network_is_ready_before_the_program_starts(lab: &mut Fixture) {
 }
 
 #[test]
+fn a_load_balancer_reaches_a_managed_network_and_a_user_network_does_not() {
+    let lab = Fixture::start("containerd");
+    lab.import_web_server();
+    lab.run("network create inner --subnet 10.7.0.0/24");
+    lab.launch("web server --network inner --label app=web");
+    lab.run("lb create front --listen http:8080 --target-label app=web --target-port 80");
+    lab.wait_for_page(8080, "server");
+
+    let ports = lab.daemon.json(&["port", "list"]);
+    let url = format!("http://{}/", ports[0]["spec"]["host_address"].as_str().unwrap());
+    assert!(lab.host.get(&url).unwrap().contains("server"));
+    lab.launch("web outsider");
+    assert_eq!(
+        lab.sh("outsider", &format!("timeout 5 wget -qO- {url} || echo refused")),
+        "refused"
+    );
+}
+
+#[test]
 fn a_scaling_group_of_containers_serves_a_load_balancer() {
     let lab = Fixture::start("containerd");
     lab.import_web_server();
