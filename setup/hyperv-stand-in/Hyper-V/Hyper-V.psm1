@@ -3,6 +3,8 @@
 # host.json in the directory $env:HYPERV_STAND_IN. A virtual disk is a file that holds JSON.
 #
 # If the state has "fail" or "crash" with the name of a cmdlet, that cmdlet fails or kills PowerShell.
+# With "automaticCheckpoints", the host takes a checkpoint when a VM starts, as Windows 10 does.
+# Without it, the host lacks that setting, as Windows Server 2016 does.
 $ErrorActionPreference = 'Stop'
 $root = $env:HYPERV_STAND_IN
 $stateFile = Join-Path $root host.json
@@ -16,7 +18,7 @@ enum ControllerType { IDE; SCSI }
 class VirtualMachine {
     [guid] $Id; [string] $Name; [VMState] $State; [int] $Generation; [long] $ProcessorCount
     [long] $MemoryStartup; [long] $MemoryMinimum; [long] $MemoryMaximum; [bool] $DynamicMemoryEnabled
-    [long] $MemoryAssigned; [long] $MemoryDemand; [int] $CPUUsage
+    [long] $MemoryAssigned; [long] $MemoryDemand; [int] $CPUUsage; $AutomaticCheckpointsEnabled
     [object[]] $HardDrives; [object[]] $NetworkAdapters
 }
 class VMSwitch { [string] $Name }
@@ -61,6 +63,7 @@ function ConvertTo-VirtualMachine($Record) {
         ProcessorCount = $Record.ProcessorCount; MemoryStartup = $Record.MemoryStartup
         MemoryMinimum = 512MB; MemoryMaximum = 1TB; DynamicMemoryEnabled = [bool] $Record.DynamicMemoryEnabled
         MemoryAssigned = $running * [long] $Record.MemoryStartup; CPUUsage = $running * 5
+        AutomaticCheckpointsEnabled = $Record.AutomaticCheckpointsEnabled
         HardDrives = @(foreach ($drive in $Record.HardDrives) { [pscustomobject] $drive })
         NetworkAdapters = @(foreach ($adapter in $Record.NetworkAdapters) { [pscustomobject] $adapter })
     }
@@ -91,6 +94,7 @@ function New-VM {
         Id = [string] [guid]::NewGuid(); Name = $Name; State = 'Off'; Generation = $Generation; ProcessorCount = 1
         MemoryStartup = $MemoryStartupBytes; DynamicMemoryEnabled = $true; SecureBoot = 'On'; HardDrives = @()
         NetworkAdapters = @(@{ SwitchName = $null; MacAddress = '000000000000'; IPAddresses = @() })
+        AutomaticCheckpointsEnabled = $state.automaticCheckpoints
     }
     $state.vms += $record
     Save-State
@@ -107,9 +111,13 @@ function Remove-VM {
 }
 
 function Set-VM {
-    [CmdletBinding()] param([Parameter(Mandatory)] [VirtualMachine] $VM, [string] $NewVMName)
+    [CmdletBinding()] param([Parameter(Mandatory)] [VirtualMachine] $VM, [string] $NewVMName, [bool] $AutomaticCheckpointsEnabled)
     Enter-Cmdlet
-    (Get-Record $VM.Id).Name = $NewVMName
+    if ($NewVMName) { (Get-Record $VM.Id).Name = $NewVMName }
+    if ($PSBoundParameters.ContainsKey('AutomaticCheckpointsEnabled')) {
+        if (-not $state.automaticCheckpoints) { throw "A parameter cannot be found that matches parameter name 'AutomaticCheckpointsEnabled'." }
+        (Get-Record $VM.Id).AutomaticCheckpointsEnabled = $AutomaticCheckpointsEnabled
+    }
     Save-State
 }
 
@@ -202,6 +210,7 @@ function Get-VMSnapshot {
 function Start-VM {
     [CmdletBinding()] param([Parameter(Mandatory)] [VirtualMachine] $VM)
     Enter-Cmdlet
+    if ($VM.AutomaticCheckpointsEnabled) { (Get-Record $VM.Id).Checkpoints = @('Automatic Checkpoint') }
     Set-State $VM Off, Saved Running
 }
 

@@ -96,40 +96,62 @@ function Remove-Files([string[]] $Paths) {
     }
 }
 
+# Hyper-V allows several switches with one name, and they may lead to different networks.
+function Get-RequiredSwitch([string] $Name) {
+    $found = @(Get-VMSwitch | Where-Object { $_.Name -eq $Name })
+    if (-not $found) { Stop-Operation not_found "the host has no virtual switch `"$Name`"" }
+    if ($found.Count -gt 1) {
+        Stop-Operation conflict "the host has $($found.Count) virtual switches named `"$Name`"; rename all but one"
+    }
+    $found[0]
+}
+
+# An attempt whose connection was lost may still be running. Windows releases the mutex when the
+# process exits.
+function Lock-Creation([string] $Name) {
+    $script:creationMutex = New-Object Threading.Mutex $false, "Global\NovaCron-$Name"
+    try { $null = $creationMutex.WaitOne() }
+    catch [Threading.AbandonedMutexException] { }
+}
+
 # The VM has a temporary name until it is complete, so an interrupted attempt is never mistaken
-# for the VM. The next attempt removes it and reuses its empty disks.
+# for the VM. Its disk files exist only while it does, so the next attempt can remove both.
 function Add-RequestedVM {
     $name = [string] $request.name
     $existing = @($allVMs | Where-Object { $_.Name -eq $name })
     if ($existing) { return [string] $existing[0].Id }
 
-    $switches = @(foreach ($wanted in $request.switches) {
-            $found = @(Get-VMSwitch | Where-Object { $_.Name -eq [string] $wanted })
-            if (-not $found) { Stop-Operation not_found "the host has no virtual switch `"$wanted`"" }
-            $found[0]
-        })
     $directory = [string] $request.directory
     if (-not $directory) { $directory = [string] $vmHost.VirtualHardDiskPath }
     elseif (-not (Test-Path -LiteralPath $directory -PathType Container)) {
         Stop-Operation not_found "the host has no directory `"$directory`""
     }
+    $sizes = @($request.disks)
+    $paths = @(for ($index = 0; $index -lt $sizes.Count; $index++) {
+            [IO.Path]::Combine($directory, "$name-disk$index.vhdx")
+        })
 
     $temporaryName = "$name (being created)"
-    $leftovers = @($allVMs | Where-Object { $_.Name -eq $temporaryName })
-    foreach ($leftover in $leftovers) { Remove-VM -VM $leftover -Force }
+    foreach ($leftover in @($allVMs | Where-Object { $_.Name -eq $temporaryName })) {
+        Remove-Files $paths
+        Remove-VM -VM $leftover -Force
+    }
+    foreach ($path in $paths) {
+        if (Test-Path -LiteralPath $path) { Stop-Operation conflict "the host already has a file `"$path`"" }
+    }
+    $switches = @(foreach ($wanted in $request.switches) { Get-RequiredSwitch $wanted })
+
     $vm = New-VM -Name $temporaryName -Generation $request.generation -MemoryStartupBytes $request.memory -NoVHD
-    $paths = @()
     try {
         Set-VMProcessor -VM $vm -Count $request.cpus
         Set-VMMemory -VM $vm -DynamicMemoryEnabled $false
-        foreach ($size in $request.disks) {
-            $path = [IO.Path]::Combine($directory, "$name-disk$($paths.Count).vhdx")
-            if (-not (Test-Path -LiteralPath $path)) { New-VHD -Path $path -SizeBytes $size -Dynamic }
-            elseif (-not $leftovers) { Stop-Operation conflict "the host already has a file `"$path`"" }
+        # A checkpoint at each start would prevent the VM's deletion. Server 2016 lacks the setting.
+        if ($vm.AutomaticCheckpointsEnabled) { Set-VM -VM $vm -AutomaticCheckpointsEnabled $false }
+        for ($index = 0; $index -lt $sizes.Count; $index++) {
+            New-VHD -Path $paths[$index] -SizeBytes $sizes[$index] -Dynamic
             # Generation 1 boots only from IDE.
-            $controller = if ($request.generation -eq 1 -and -not $paths) { 'IDE' } else { 'SCSI' }
-            $paths += $path
-            Add-VMHardDiskDrive -VM $vm -ControllerType $controller -Path $path
+            $controller = if ($request.generation -eq 1 -and $index -eq 0) { 'IDE' } else { 'SCSI' }
+            Add-VMHardDiskDrive -VM $vm -ControllerType $controller -Path $paths[$index]
         }
         # New-VM adds one disconnected adapter.
         Remove-VMNetworkAdapter -VM $vm
@@ -166,8 +188,9 @@ function Remove-RequestedVM {
         Stop-Operation conflict "VM `"$($vm.Name)`" has checkpoints; delete them in Hyper-V first"
     }
     $inUse = @(foreach ($other in $allVMs) { if ($other.Id -ne $vm.Id) { Get-DiskChain $other } })
-    Remove-Files @($vm.HardDrives | Where-Object { $_.Path -and $inUse -notcontains $_.Path } |
-            ForEach-Object { $_.Path })
+    # A disk with persistent reservations is shared, possibly with VMs on other hosts.
+    $own = $vm.HardDrives | Where-Object { $_.Path -and $inUse -notcontains $_.Path -and -not $_.SupportPersistentReservations }
+    Remove-Files @($own | ForEach-Object { $_.Path })
     Remove-VM -VM $vm -Force
 }
 
@@ -220,6 +243,7 @@ function Set-Size($VM) {
 $code = 'unavailable'
 try {
     $request = ConvertFrom-Json $RequestJson
+    if ($request.operation -eq 'create') { Lock-Creation $request.name }
     # Other modules, such as PowerCLI, have cmdlets with the same names. The last import wins.
     Import-Module Hyper-V
     $vmHost = Get-VMHost

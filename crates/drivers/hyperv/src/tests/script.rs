@@ -111,6 +111,7 @@ async fn a_vm_goes_through_its_lifecycle() {
     let driver = &host.driver;
     let switch = "'\u{2019}; New-Item a; $(New-Item b) \"[*]\" 名";
     host.set("switches", json!(["other", switch]));
+    host.set("automaticCheckpoints", json!(true));
     assert_eq!(driver.changes().await.unwrap().vms, []);
     let wanted = NewVm { networks: vec![switch.to_owned()], ..new_vm("$(New-Item c)'") };
     let id = driver.create(&wanted).await.unwrap();
@@ -163,8 +164,11 @@ async fn an_interrupted_creation_leaves_one_complete_vm() {
     assert!(host.files().is_empty() && host.state()["vms"] == json!([]));
 
     host.set("fail", Value::Null);
-    host.set("crash", json!("Set-VM"));
-    assert_eq!(host.driver.create(&wanted).await.unwrap_err().code, Code::Unavailable);
+    // The second attempt dies after it has removed the VM of the first.
+    for cmdlet in ["Set-VM", "New-VM", "New-VHD"] {
+        host.set("crash", json!(cmdlet));
+        assert_eq!(host.driver.create(&wanted).await.unwrap_err().code, Code::Unavailable);
+    }
     host.set("crash", Value::Null);
     let id = host.driver.create(&wanted).await.unwrap();
     assert_eq!(host.driver.create(&wanted).await.unwrap(), id);
@@ -176,17 +180,43 @@ async fn an_interrupted_creation_leaves_one_complete_vm() {
 
 #[tokio::test]
 #[ignore = "needs pwsh"]
+async fn overlapping_attempts_create_one_vm() {
+    let (host, wanted) = (Host::new(), new_vm("twice"));
+    let (first, second) = tokio::join!(host.driver.create(&wanted), host.driver.create(&wanted));
+    assert_eq!(first.unwrap(), second.unwrap());
+    assert_eq!(host.files(), ["twice-disk0.vhdx", "twice-disk1.vhdx"]);
+}
+
+#[tokio::test]
+#[ignore = "needs pwsh"]
+async fn creation_refuses_an_ambiguous_switch_and_an_existing_file() {
+    let host = Host::new();
+    host.set("switches", json!(["LAN", "lan"]));
+    let wanted = NewVm { networks: vec!["LAN".to_owned()], ..new_vm("web") };
+    let error = host.driver.create(&wanted).await.unwrap_err();
+    assert!(error.message.contains("2 virtual switches named \"LAN\""), "{error}");
+    host.drive("web-disk1.vhdx", None);
+    let error = host.driver.create(&new_vm("web")).await.unwrap_err();
+    assert!(error.message.contains("already has a file"), "{error}");
+    assert_eq!(host.files(), ["web-disk1.vhdx"]);
+    assert!(host.state()["vms"].is_null());
+}
+
+#[tokio::test]
+#[ignore = "needs pwsh"]
 async fn deletion_keeps_other_vms_and_their_disks() {
     let host = Host::new();
     let (base, shared) = (host.drive("base.vhdx", None), host.drive("shared.vhdx", None));
     let mut vms = [existing_vm(1, "web*", "Off"), existing_vm(2, "web2", "Off")];
-    vms[0]["HardDrives"] = json!([base, shared, host.drive("own[1].vhdx", None), {"Path": null}]);
+    let (own, mut clustered) = (host.drive("own[1].vhdx", None), host.drive("set.vhds", None));
+    clustered["SupportPersistentReservations"] = json!(true);
+    vms[0]["HardDrives"] = json!([base, shared, own, clustered, {"Path": null}]);
     vms[1]["HardDrives"] = json!([host.drive("child.vhdx", Some(&base)), shared]);
     vms[1]["Checkpoints"] = json!(["before the upgrade"]);
     host.set("vms", json!(vms));
     host.driver.delete(&id(1)).await.unwrap();
     assert!(host.driver.delete(&id(2)).await.unwrap_err().message.contains("has checkpoints"));
-    assert_eq!(host.files(), ["base.vhdx", "child.vhdx", "shared.vhdx"]);
+    assert_eq!(host.files(), ["base.vhdx", "child.vhdx", "set.vhds", "shared.vhdx"]);
     assert_eq!(host.state()["vms"][0]["Name"], "web2");
 }
 
