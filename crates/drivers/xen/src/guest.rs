@@ -95,6 +95,8 @@ impl Guest {
     pub async fn refresh(&mut self) -> Result<Option<Domain>> {
         let Some(run) = &mut self.run else { return Ok(None) };
         if !run.record.is_complete {
+            // A domain that appeared after the record was removed would block the next start.
+            xl::wait_for_create(&self.dir.log_path()).await?;
             self.destroy(Some("its start was interrupted".to_owned())).await?;
             return Ok(None);
         }

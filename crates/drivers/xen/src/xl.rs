@@ -1,6 +1,6 @@
 //! Runs Xen's command line tools and reads their output.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use uuid::Uuid;
 /// Longer than the timeouts of `xl` itself, whose errors are more specific.
 const TIMEOUT: Duration = Duration::from_mins(3);
 const BACKEND_TIMEOUT: Duration = Duration::from_secs(20);
-const BACKEND_POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The facts of `xl info`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,14 +66,36 @@ pub async fn create(config: &Path, log: &Path) -> Result<()> {
     let failed = |error| crate::io_error("write", log, &error);
     // A pipe would stay open if the domain's disk back end inherited it.
     let output = File::create(log).map_err(failed)?;
+    // `xl` inherits the lock with its output, and holds it until it exits.
+    lock(&output).await?;
     let mut command = command("xl")?;
     command.args(["create", "-q", "-e", "-p"]).arg(config);
     command.stdout(output.try_clone().map_err(failed)?).stderr(output);
-    if with_timeout("xl create", command.status()).await?.success() {
+    let child = command.spawn();
+    drop(command);
+    if with_timeout("xl create", async { child?.wait().await }).await?.success() {
         return Ok(());
     }
     let reason = failure_reason(&std::fs::read(log).unwrap_or_default());
     Err(Error::conflict(format!("Xen cannot create the domain: {reason}")))
+}
+
+/// Waits for the `xl create` that writes this log. It keeps running if its daemon is killed.
+pub async fn wait_for_create(log: &Path) -> Result<()> {
+    let Ok(file) = File::open(log) else { return Ok(()) };
+    lock(&file).await
+}
+
+async fn lock(log: &File) -> Result<()> {
+    let locked = async {
+        loop {
+            match log.try_lock() {
+                Err(TryLockError::WouldBlock) => tokio::time::sleep(POLL_INTERVAL).await,
+                result => return result.map_err(std::io::Error::from),
+            }
+        }
+    };
+    with_timeout("xl create", locked).await
 }
 
 /// Runs `xl` and returns its output.
@@ -97,7 +119,7 @@ pub async fn wait_for_key(key: &str) -> Result<String> {
     loop {
         match read_store(key).await {
             Ok(value) if !value.is_empty() => return Ok(value),
-            _ if Instant::now() < deadline => tokio::time::sleep(BACKEND_POLL).await,
+            _ if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
             _ => return Err(Error::new(Code::Timeout, format!("xenstore has no key {key}"))),
         }
     }

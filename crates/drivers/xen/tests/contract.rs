@@ -4,7 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a panic shows where a test failed")]
 
 use std::panic::AssertUnwindSafe;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,8 @@ use uuid::Uuid;
 const GUEST: &str = "NOVACRON_XEN_GUEST";
 /// If set, only the cases that it lists are run.
 const CASES: &str = "NOVACRON_XEN_CASES";
+/// The driver finds this program before the real `xl`.
+const WRAPPER: &str = "/usr/local/sbin/xl";
 
 struct Dom0 {
     dir: tempfile::TempDir,
@@ -134,6 +136,29 @@ async fn a_failed_start_leaves_no_domain(fixture: &dyn Fixture) {
     assert!(!shell("xl list -v").contains(&machine.uid.to_string()));
 }
 
+async fn a_start_that_outlives_its_daemon_leaves_no_domain(fixture: &dyn Fixture) {
+    let (driver, machine) = (fixture.driver().await, fixture.machine());
+    let slow_xl = r#"[ "$1" = create ] || exec /usr/sbin/xl "$@"
+        rm $0; touch /run/xl-started; sleep 10; /usr/sbin/xl "$@"; touch /run/xl-exited"#;
+    std::fs::write(WRAPPER, format!("#!/bin/sh\n{slow_xl}\n")).unwrap();
+    shell(&format!("chmod +x {WRAPPER}"));
+    let mut starting = driver.ensure(&machine);
+    tokio::select! {
+        result = &mut starting => panic!("{result:?}"),
+        () = wait_for_file("/run/xl-started") => {}
+    }
+    // Like a killed daemon, this neither continues nor stops `xl`.
+    std::mem::forget(starting);
+    let driver = fixture.driver().await;
+    assert_eq!(driver.find(machine.uid).await, Ok(None));
+    wait_for_file("/run/xl-exited").await;
+    assert!(!shell("xl list -v").contains(&machine.uid.to_string()));
+}
+
+async fn wait_for_file(path: &str) {
+    contract::eventually(path, || async { Path::new(path).exists().then_some(()) }).await;
+}
+
 /// Runs the cases one after another, and returns the names of those that failed.
 macro_rules! run_cases {
     ($fixture:expr; $($case:path,)*) => {{
@@ -181,6 +206,7 @@ async fn run_in_dom0(guest: PathBuf) {
         a_guest_reboots_with_its_disk_and_its_handle,
         a_renamed_guest_is_kept_until_its_disk_back_end_dies,
         a_failed_start_leaves_no_domain,
+        a_start_that_outlives_its_daemon_leaves_no_domain,
     };
     assert!(failed.is_empty(), "{failed:?}");
 }
