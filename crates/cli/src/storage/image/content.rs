@@ -44,6 +44,7 @@ impl Content {
             let (length, mut more) = inspect(&sibling).await.map_err(|failure| {
                 failure.hint(format!("{} names this file; copy it there", path.display()))
             })?;
+            check_inside_directory(&sibling)?;
             content.append(&name, &sibling, length)?;
             more.retain(|name| !names.contains(name));
             names.extend(more);
@@ -139,6 +140,15 @@ async fn inspect(path: &Path) -> Result<(u64, Vec<String>)> {
     Ok((length, descriptor::referenced_files(&content)?))
 }
 
+/// A descriptor may have come in an archive, together with a link to any file of the user.
+fn check_inside_directory(path: &Path) -> Result<()> {
+    if path.canonicalize()?.parent() == Some(path.with_file_name(".").canonicalize()?.as_path()) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!("{} is a link to a file outside its directory", path.display()))
+        .hint("the descriptor names this file; copy it there"))
+}
+
 pub fn no_such_file(path: &Path) -> Failure {
     Failure::usage(format!("{} cannot be read: no such file", path.display()))
 }
@@ -178,5 +188,15 @@ mod tests {
         for offset in [1, 512, 2600, whole.len()] {
             assert_eq!(bytes_from(&content, offset as u64).await, whole[offset..]);
         }
+    }
+
+    #[tokio::test]
+    async fn an_extent_that_links_to_another_directory_is_not_uploaded() {
+        let (dir, outside) =
+            (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let path = dir.path().join("a.vmdk");
+        std::fs::write(&path, "version=1\nRW 1 FLAT \"a-flat.vmdk\" 0\n").unwrap();
+        std::os::unix::fs::symlink(outside.path(), dir.path().join("a-flat.vmdk")).unwrap();
+        assert!(Content::open(&path).await.unwrap_err().message.contains("outside its directory"));
     }
 }
