@@ -4,11 +4,11 @@
 use novacron_backup::{BackupRequest, Manifest, Namespace};
 use novacron_driver::backup::{Capture, CaptureDisk};
 use novacron_model::storage::archive::{
-    ArchivePhase, ArchiveProgress, ArchiveStep, DISK, PROGRESS, VolumeArchive,
+    ARCHIVE, ArchivePhase, ArchiveProgress, ArchiveStep, DISK, PROGRESS, VolumeArchive,
 };
 use novacron_model::task::step;
 use novacron_model::{Bytes, Error, Name, Object, Result, Volume, key};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, Snapshot, Txn, object};
 
 use super::bitmaps::Base;
 use super::{
@@ -55,9 +55,9 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
             }
         }
         ArchivePhase::Archived => {
-            let _locks = node.volume_locks.lock(vec![uid]).await;
-            let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
-            pool.volumes().delete_volume(uid).await?;
+            if !release(node, key, volume).await? {
+                return Ok(());
+            }
             progress.step = ArchiveStep::Released;
         }
         ArchivePhase::Recalling | ArchivePhase::Discarding => {
@@ -67,9 +67,7 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
     }
     let state = node.store.snapshot();
     let mut txn = report::section(&state, key, PROGRESS, &progress)?;
-    if progress.step == ArchiveStep::Released {
-        txn = txn.delete(key::section(key.as_str(), DATA));
-    } else if progress.step == ArchiveStep::Discarded
+    if progress.step == ArchiveStep::Discarded
         && let Some(mut data) = volume.status.data.clone()
     {
         // A recall fills the volume after its first report.
@@ -78,6 +76,25 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
         object::put_section(&mut txn, &state, key.as_str(), DATA, &data, Vec::new())?;
     }
     commit(node, &state, key, txn).await
+}
+
+/// Deletes the volume's copy in the pool. Returns `false` if that is no longer this node's job.
+async fn release(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<bool> {
+    let uid = volume.meta.uid;
+    let _locks = node.volume_locks.lock(vec![uid]).await;
+    let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
+    let state = node.store.snapshot();
+    let now = current::<Volume>(node, &state, key, uid);
+    if now.as_ref().and_then(pending) != volume.status.archive.as_ref() {
+        return Ok(false);
+    }
+    // This commit fails if the node's view is outdated. Another node may have recalled the volume
+    // into a shared pool meanwhile, and then the file is its only copy.
+    let txn = Txn::new().delete(key::section(key.as_str(), DATA));
+    let txn = txn.require(report::unchanged(&state, &key::section(key.as_str(), ARCHIVE)));
+    commit(node, &state, key, txn).await?;
+    pool.volumes().delete_volume(uid).await?;
+    Ok(true)
 }
 
 /// Deletes the volume's copy in the repository, if it has one. Its chunks stay until a prune.

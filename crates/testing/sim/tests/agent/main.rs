@@ -4,6 +4,7 @@
 
 mod access;
 mod affinity;
+mod archives;
 mod autoscaling;
 mod bridges;
 mod chaos;
