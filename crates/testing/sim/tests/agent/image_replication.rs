@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use novacron_control::cluster::maintenance;
+use novacron_control::compute::balance;
 use novacron_model::cluster::node::NodeState;
 use novacron_model::compute::vm::{Run, VmSpec, VmState};
-use novacron_model::request::DrainRequest;
+use novacron_model::request::{BalanceRequest, DrainRequest};
 use novacron_model::storage::image::{ImageSource, ImageSpec};
 use novacron_model::task::TaskState;
 use novacron_model::{Bytes, Image, Name, Node, Object, Vm, Volume};
@@ -149,6 +150,29 @@ async fn image_replication_survives_a_daemon_crash() {
         assert_eq!(on(&fixture, "web"), "n1");
         assert!(image(&fixture).status.is_on("n1"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebalancing_plan_requests_its_images_when_it_starts() {
+    let mut fixture = Fixture::new().await;
+    import(&fixture).await;
+    for name in ["a", "b", "c"] {
+        launch(&fixture, name, 3).await;
+        fixture.wait_state(name, VmState::Running).await;
+    }
+    let _node = second(&fixture).await;
+    let n2 = |now: &Fixture| now.user.get::<Node>("n2").unwrap().unwrap().status.state;
+    fixture.wait_until("a ready target", |now| n2(now) == NodeState::Ready).await;
+    // Without planners, no migration begins.
+    fixture.kill_planners();
+    let body = BalanceRequest::default();
+    let task = fixture.user.act::<Node>("n1", |request, _| balance::apply(request, &body));
+    let task = task.await.unwrap().unwrap();
+    fixture.wait_until("the image on n2", |now| image(now).status.is_on("n2")).await;
+    assert!(["a", "b", "c"].iter().all(|name| fixture.vm(name).status.migration.is_none()));
+    fixture.restart_planners();
+    assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
+    fixture.wait_until("no requests", |now| image(now).status.prefetch.is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
