@@ -45,8 +45,11 @@ pub async fn evaluate(context: Context<'_>, policy: Object<TieringPolicy>) -> Re
     let state = context.state.clone();
     let inventory = crate::compute(move || Inventory::read(state)).await?;
     let volumes: Vec<&Object<Volume>> = inventory.of_policy(&policy);
-    let history = cache.read(metrics, &volumes, inventory.volumes.len(), policy.spec.step, now);
-    let history = history.await?;
+    let count = inventory.volumes.len();
+    let mut history = cache.read(metrics, &volumes, count, policy.spec.step, now).await?;
+    if let Some(step) = history.step_to_cover(policy.spec.idle_after) {
+        history.extend_idle_times(&cache.read(metrics, &volumes, count, step, now).await?);
+    }
     crate::compute(move || planning::evaluate(&inventory, &policy, &history, check, now)).await
 }
 

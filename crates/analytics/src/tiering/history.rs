@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use crate::queries::{History, Range, label};
 
 /// The number of step lengths that are cached at once.
-const WINDOWS_MAX: usize = 17;
+const WINDOWS_MAX: usize = 33;
 
 /// The last [`HISTORY`] steps of every series. NaN marks a step without metrics.
 #[derive(Default)]
@@ -34,6 +34,8 @@ pub(super) struct IoHistory {
     pub counts: Vec<Vec<f32>>,
     /// The position of each volume's first step.
     pub first: Vec<usize>,
+    /// The time since which each volume is known to have had no I/O.
+    pub idle_since: Vec<Time>,
 }
 
 fn millis(step: Seconds) -> i64 {
@@ -89,8 +91,9 @@ impl Window {
     /// Leaves out the metrics of an earlier volume of the same name.
     fn select(&self, volumes: &[&Object<Volume>], step: Seconds) -> IoHistory {
         let end = Time(self.last * millis(step));
-        let mut history = IoHistory { step, end, counts: Vec::new(), first: Vec::new() };
-        for volume in volumes {
+        let (counts, first, idle_since) = Default::default();
+        let mut history = IoHistory { step, end, counts, first, idle_since };
+        for (index, volume) in volumes.iter().enumerate() {
             let age = (self.last - volume.meta.created.0 / millis(step)).clamp(0, HISTORY as i64);
             let first = HISTORY - age as usize;
             let known = self.series.get(&name_of(volume)).cloned();
@@ -98,6 +101,9 @@ impl Window {
             counts[..first].fill(f32::NAN);
             history.counts.push(counts);
             history.first.push(first);
+            let known_since = volume.meta.created.max(history.time_at(0));
+            let last_io = history.last_with(index, |count| count > 0.0);
+            history.idle_since.push(last_io.unwrap_or(known_since));
         }
         history
     }
@@ -150,6 +156,24 @@ impl IoHistory {
     pub fn position_from(&self, time: Time) -> Option<usize> {
         let offset = u64::try_from(time.0 - self.time_at(0).0).ok()?;
         Some(offset.div_ceil(millis(self.step) as u64) as usize)
+    }
+
+    /// A longer step whose history covers `span`, or as much of it as possible without a gap before
+    /// this history. `None` if this history covers it.
+    pub fn step_to_cover(&self, span: Seconds) -> Option<Seconds> {
+        let steps = HISTORY as u64 - 1;
+        let needed = span.0.div_ceil(steps).min(self.step.0 * steps);
+        (span.0 > self.step.0 * HISTORY as u64).then_some(Seconds(needed))
+    }
+
+    /// Extends the idle times that began before this history, from one with longer steps.
+    pub fn extend_idle_times(&mut self, longer: &Self) {
+        let start = self.time_at(0);
+        for (own, earlier) in self.idle_since.iter_mut().zip(&longer.idle_since) {
+            if *own == start {
+                *own = start.min(*earlier);
+            }
+        }
     }
 
     pub fn start(&self) -> Time {

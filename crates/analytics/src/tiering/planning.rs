@@ -131,12 +131,36 @@ impl Planning<'_> {
                 }
             }
             if !is_refused {
+                self.explain_unmet_pins(items.iter().zip(&indexes), &stores, &moves);
                 // Archiving is never urgent, and can take long.
                 moves.append(&mut archived);
                 return moves;
             }
         }
         archived
+    }
+
+    fn explain_unmet_pins<'b>(
+        &mut self,
+        items: impl Iterator<Item = (&'b planner::Volume, &'b usize)>,
+        stores: &Stores<'_>,
+        moves: &[TieringMove],
+    ) {
+        for (item, index) in items {
+            let (Rule::Pinned(tier), uid) = (item.rule, self.volumes[*index].meta.uid) else {
+                continue;
+            };
+            let is_on_tier = |store: &usize| stores.capacity[*store].tier == tier;
+            if is_on_tier(&item.store) || moves.iter().any(|entry| entry.volume.uid == uid) {
+                continue;
+            }
+            let problem = if stores.reach[item.reach].iter().any(is_on_tier) {
+                "which has no space below its low watermark, or the budget is spent"
+            } else {
+                "which has no pool that it can use"
+            };
+            self.block(*index, format!("it is pinned to another tier, {problem}"));
+        }
     }
 
     /// A lack of space does not count if an earlier move frees some.

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use novacron_analytics::tiering::{Context, HistoryCache, evaluate};
+use novacron_control::Resource;
 use novacron_control::storage::tiering;
 use novacron_model::monitoring::query::{
     MetricsQuery, Point, Projects, Query, QueryResult, ResultType, Series,
@@ -202,6 +203,36 @@ async fn an_idle_volume_is_demoted_although_its_mean_is_high() {
     assert_eq!(site.hot(), ["a"]);
     assert_eq!(site.run(1).await.method, "LFU");
     assert_eq!(site.moves()[0].reason, "idle: no I/O for 4 h");
+}
+
+#[tokio::test]
+async fn an_idle_time_may_be_longer_than_the_history() {
+    // The history covers 8.4 hours.
+    let once = Load(|volume, hour| u32::from(volume == "a" && hour == 500_005) * 900_000);
+    let mut site = Site::new(once, &json!({"step": 60, "idle_after": 12 * 3600}));
+    site.world.advance_clock(17 * 3600);
+    assert_eq!(site.run(1).await.moves, [], "11 hours after its last I/O");
+    site.world.advance_clock(2 * 3600);
+    assert_eq!(site.run(1).await.moves[0].reason, "idle: no I/O for 12 h");
+}
+
+#[tokio::test]
+async fn a_plan_explains_unmet_pins_and_volumes_above_the_budget() {
+    let pin = |tier| json!([{"label": "app", "value": "db", "tier": tier}]);
+    for (policy, reason) in [
+        (json!({"pins": pin("warm")}), "has no pool that it can use"),
+        (json!({"pins": pin("hot"), "hot_capacity": Bytes::mib(9)}), "has no space"),
+        (json!({"daily_budget": Bytes::mib(512)}), "1 GiB exceed the daily budget of 512 MiB"),
+    ] {
+        let mut site = Site::new(BUSY_B, &policy);
+        let old = site.world.get::<Volume>("b");
+        let mut new = old.clone();
+        new.meta.labels.insert("app".into(), "db".into());
+        site.world.submit(|request| Volume::update(request, &old, new)).unwrap();
+        let blocked = site.run(1).await.blocked;
+        let found = blocked.iter().find(|it| it.volume.name == "b");
+        assert!(found.is_some_and(|it| it.reason.contains(reason)), "{blocked:?}");
+    }
 }
 
 #[test]

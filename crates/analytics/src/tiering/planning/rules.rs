@@ -13,7 +13,7 @@ use novacron_model::{Backup, Node, Object, Seconds, Task, TieringPolicy, Time, V
 use novacron_store::object;
 
 use crate::tiering::history::IoHistory;
-use crate::tiering::inventory::Inventory;
+use crate::tiering::inventory::{Inventory, size_of_volume};
 
 /// The earlier moves of a volume.
 #[derive(Clone, Copy, Default)]
@@ -90,6 +90,10 @@ impl<'a> Rules<'a> {
         if !self.ready_nodes.iter().any(|ready| ready == node) {
             return Err(format!("node \"{node}\" is not ready"));
         }
+        if size_of_volume(volume) > spec.daily_budget {
+            let (size, budget) = (size_of_volume(volume), spec.daily_budget);
+            return Err(format!("its {size} exceed the daily budget of {budget}"));
+        }
         let matches = |label: &str, value: &str| self.inventory.has_label(volume, label, value);
         let pin = spec.pins.iter().find(|pin| matches(&pin.label, &pin.value));
         let since =
@@ -106,9 +110,8 @@ impl<'a> Rules<'a> {
         if is_running && self.history.counts[index][HISTORY - 1].is_nan() {
             return Err("its VM is running, but the last step has no metrics for it".to_owned());
         }
-        let last_io = self.history.last_with(index, |count| count > 0.0);
         let is_idle = spec.idle_after.0 > 0
-            && last_io.unwrap_or(volume.meta.created).plus(spec.idle_after) <= self.history.end;
+            && self.history.idle_since[index].plus(spec.idle_after) <= self.history.end;
         Ok(if is_idle { Rule::Idle } else { Rule::Movable })
     }
 
