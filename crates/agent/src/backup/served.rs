@@ -43,8 +43,8 @@ pub(crate) async fn backing(
     let Some(source) = volume.status.served_restore() else { return Ok(None) };
     let key = &Key::from(key::object::<Volume>(Some(project_of(key)?), volume.name()));
     let server = Served { node, key, volume, source }.connect().await.map_err(|error| {
-        let (name, backup) = (volume.name(), &source.backup);
-        let message = format!("volume \"{name}\" cannot read backup \"{backup}\": {error}");
+        let (name, backup) = (volume.name(), volume.status.describe_source(source));
+        let message = format!("volume \"{name}\" cannot read {backup}: {error}");
         Error::new(error.code, message)
     })?;
     Ok(Some((server.source, DiskFormat::Raw)))
@@ -178,13 +178,13 @@ impl Served<'_> {
             return Ok(());
         }
         let mut txn = report::section(&state, self.key, "restored", &progress)?;
-        let (name, backup) = (self.volume.name(), &self.source.backup);
+        let (name, backup) = (self.volume.name(), self.volume.status.describe_source(self.source));
         if let Some(error) = &progress.error {
-            let text = format!("volume \"{name}\" cannot read backup \"{backup}\": {error}");
+            let text = format!("volume \"{name}\" cannot read {backup}: {error}");
             let kind = "volume.backup_unreadable";
             report::add_event(&mut txn, node, self.volume, Level::Warning, kind, text)?;
         } else if phase == RestorePhase::Done {
-            let text = format!("volume \"{name}\" no longer depends on backup \"{backup}\"");
+            let text = format!("volume \"{name}\" no longer depends on {backup}");
             report::add_event(&mut txn, node, self.volume, Level::Info, "volume.restored", text)?;
         }
         commit(node, &state, self.key, txn).await

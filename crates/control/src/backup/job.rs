@@ -8,7 +8,7 @@ use novacron_model::meta::check_labels;
 use novacron_model::request::Draft;
 use novacron_model::task::{Action, TaskState};
 use novacron_model::{
-    Backup, BackupJob, BackupKey, Error, Name, Object, Result, Seconds, Task, Time, key,
+    Backup, BackupJob, BackupKey, Error, Name, Object, Result, Seconds, Task, Time, Volume, key,
 };
 use novacron_store::{Snapshot, Txn, object};
 
@@ -208,15 +208,25 @@ fn damage_error(
         let message = format!("repository \"{repository}\" has damaged files that no backup needs");
         return Error::conflict(message).hint("remove them with `novacron backup prune`");
     }
-    let name = |id: &uuid::Uuid| match find_by_id(state, project.uid, repository, *id) {
-        Some(backup) => format!("\"{}\"", backup.name()),
-        None => id.to_string(),
+    let volumes = object::list::<Volume>(state, Some(project.uid));
+    let archived = |id: &uuid::Uuid| {
+        volumes.iter().find(|it| it.status.archive.as_ref().is_some_and(|it| it.id == *id))
     };
+    let name =
+        |id: &uuid::Uuid| match (find_by_id(state, project.uid, repository, *id), archived(id)) {
+            (Some(backup), _) => format!("\"{}\"", backup.name()),
+            (None, Some(volume)) => format!("the archive of volume \"{}\"", volume.name()),
+            (None, None) => id.to_string(),
+        };
     let mut names: Vec<String> = result.damaged_backups.iter().take(NAMED_MAX).map(name).collect();
     if count > NAMED_MAX {
         names.push(format!("and {} more", count - NAMED_MAX));
     }
     let names = names.join(", ");
-    Error::conflict(format!("repository \"{repository}\" has damaged backups: {names}"))
-        .hint("back up their VMs again, and check the repository's storage")
+    let hint = if result.damaged_backups.iter().any(|id| archived(id).is_some()) {
+        "an archive is its volume's only copy; recover the repository's files before a prune"
+    } else {
+        "back up their VMs again, and check the repository's storage"
+    };
+    Error::conflict(format!("repository \"{repository}\" has damaged backups: {names}")).hint(hint)
 }

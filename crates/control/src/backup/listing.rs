@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use novacron_model::backup::job::{BackupJobResult, BackupOperation, LISTED};
-use novacron_model::{Backup, BackupJob, Object, Result, key};
+use novacron_model::storage::archive::ARCHIVE;
+use novacron_model::{Backup, BackupJob, Object, Result, Volume, key};
 use novacron_store::{Key, Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -15,7 +16,8 @@ use crate::storage::volume_copy;
 const BATCH: usize = 200;
 
 /// Forgets the missing backups that a scan had added: the cluster that made them may delete them.
-/// To a scrub, a missing backup of this cluster is damaged. Returns `None` without a listing.
+/// To a scrub, a missing backup or archive of this cluster is damaged. Returns `None` without a
+/// listing.
 pub(super) fn apply(
     state: &Snapshot,
     job_key: &str,
@@ -50,8 +52,28 @@ pub(super) fn apply(
             return Ok(Some(txn));
         }
     }
+    if job.spec.operation == BackupOperation::Verify {
+        let expected = archives_before(state, project, job);
+        result.damaged_backups.extend(expected.into_iter().filter(|id| !listed.contains(id)));
+    }
     let section = key::section(job_key, LISTED);
     require_unchanged_record(&mut txn, state, &section);
     object::put_section(&mut txn, state, job_key, "result", &result, Vec::new())?;
     Ok(Some(txn.delete(Key::from(section))))
+}
+
+/// The IDs of the archives that the job's repository and keys have held since before the job.
+fn archives_before(state: &Snapshot, project: &ProjectRef, job: &Object<BackupJob>) -> Vec<Uuid> {
+    let scope = Some(project.uid);
+    let id_of = |volume: Object<Volume>| {
+        let archive = volume.status.archive.as_ref()?;
+        let section = key::section(&key::object::<Volume>(scope, volume.name()), ARCHIVE);
+        let is_expected = volume.status.is_archived()
+            && volume.meta.deleting.is_none()
+            && archive.repository == job.spec.repository
+            && job.spec.keys.contains(&archive.key)
+            && state.get(&section)?.revision < job.meta.revision;
+        is_expected.then_some(archive.id)
+    };
+    object::list::<Volume>(state, scope).into_iter().filter_map(id_of).collect()
 }

@@ -310,7 +310,8 @@ pub(crate) fn check_complete(volume: &Object<Volume>) -> Result<()> {
         let hint = format!("remove it with `novacron backup detach {name}`");
         return Err(Error::conflict(message).hint(hint));
     }
-    Err(Error::conflict(format!("volume \"{name}\" is being restored from backup \"{backup}\""))
+    let source = volume.status.describe_source(restore);
+    Err(Error::conflict(format!("volume \"{name}\" is being restored from {source}"))
         .hint("wait until the restore is done"))
 }
 

@@ -14,13 +14,13 @@ use novacron_model::compute::driver::Capability;
 use novacron_model::storage::archive::{
     ARCHIVE, ArchivePhase, ArchiveRequest, ArchiveStep, DISK, VolumeArchive,
 };
-use novacron_model::storage::volume::{DiskFormat, VolumeState};
+use novacron_model::storage::volume::{DiskFormat, Location, VolumeState};
 use novacron_model::task::Action;
-use novacron_model::{BackupKey, Error, Name, Object, Result, Task, Vm, Volume, key};
+use novacron_model::{BackupKey, Error, Name, Object, Pool, Result, Task, Vm, Volume, key};
 use novacron_store::version::TIERING;
 use novacron_store::{Key, Snapshot, Txn, object};
 
-use super::{unused_volume, volume, volume_copy};
+use super::{storage_placement, unused_volume, volume, volume_copy};
 use crate::admission::{
     Admitted, ProjectRef, Request, check_not_deleting, project_row, require_unchanged,
     require_unchanged_record, rewrite,
@@ -252,6 +252,34 @@ pub(crate) fn abandon(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) 
         txn.deletes.push(Key::from(key::section(&Subject::new(state, volume)?.key, ARCHIVE)));
     }
     Ok(())
+}
+
+/// Assigns a released volume to the node that will recall it.
+pub(super) fn relocate(
+    txn: &mut Txn,
+    state: &Snapshot,
+    volume_key: &str,
+    node: &Name,
+) -> Result<()> {
+    require_unchanged_record(txn, state, &key::section(volume_key, ARCHIVE));
+    storage_placement::relocate(txn, state, volume_key, node)
+}
+
+/// Finds another node for a released volume whose node was removed or has lost the pool.
+pub(super) fn reassign(
+    state: &Snapshot,
+    volume: &Object<Volume>,
+    volume_key: &str,
+    location: &Location,
+) -> Result<Option<Txn>> {
+    let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
+    let mut txn = storage_placement::reassign(state, volume, volume_key, &pool, location)?;
+    if let Some(txn) = &mut txn {
+        for section in [ARCHIVE, volume::ATTACHMENT] {
+            require_unchanged_record(txn, state, &key::section(volume_key, section));
+        }
+    }
+    Ok(txn)
 }
 
 /// The next step of a volume's archive, if one is due.

@@ -348,6 +348,8 @@ pub(crate) fn assign_to_vm_node(
     let migrate = format!("migrate the VM with `novacron migrate {vm} --to {current}`");
     let hint = if !has_access {
         format!("node \"{node}\" cannot use pool \"{}\"; {migrate}", pool.name())
+    } else if volume.status.is_released() {
+        return super::archive::relocate(txn, state, volume_key, node);
     } else if pool.spec.shared
         && matches!(volume.status.state, VolumeState::Ready | VolumeState::Archived)
     {
@@ -410,7 +412,8 @@ pub(crate) fn plan(state: &Snapshot, volume_key: &str, now: Time) -> Result<Plan
     Ok(Plan::commit(txn))
 }
 
-/// Reassigns an unattached volume in a shared pool if needed. Attached volumes move with their VM.
+/// Reassigns an unattached volume in a shared pool or in the archive, if needed. Attached volumes
+/// move with their VM.
 fn reassign(
     state: &Snapshot,
     volume: &Object<Volume>,
@@ -420,6 +423,9 @@ fn reassign(
     match storage_placement::shared(state, &volume.spec.pool)? {
         Some(pool) if volume.status.attachment.is_none() => {
             storage_placement::reassign(state, volume, volume_key, &pool, location)
+        }
+        None if volume.status.attachment.is_none() && volume.status.is_released() => {
+            super::archive::reassign(state, volume, volume_key, location)
         }
         _ => Ok(None),
     }

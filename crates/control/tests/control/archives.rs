@@ -3,10 +3,14 @@
 use novacron_control::backup::secrets;
 use novacron_control::compute::vm;
 use novacron_control::storage::archive;
+use novacron_model::backup::job::LISTED;
 use novacron_model::storage::archive::{ArchivePhase, ArchiveRequest, PROGRESS};
 use novacron_model::storage::volume::VolumeState;
-use novacron_model::{Backup, BackupKey, Error, Name, Repository, Result, Snapshot, Volume, key};
-use novacron_store::Txn;
+use novacron_model::{
+    Backup, BackupJob, BackupKey, Bytes, Error, Name, Node, Pool, Repository, Result, Snapshot,
+    Volume, key,
+};
+use novacron_store::{Txn, object};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -89,6 +93,49 @@ fn a_failed_upload_changes_nothing() {
     report(&mut world, task, "discarded", Some(&error));
     assert_eq!(world.get::<Volume>(VOLUME).status.state, VolumeState::Ready);
     start(&mut world).unwrap();
+}
+
+#[test]
+fn a_scrub_reports_a_missing_archive_by_its_volume() {
+    let mut world = Site::new(&["web"]).world;
+    let archive = start(&mut world).unwrap();
+    report(&mut world, archive, "stored", None);
+    let mut scrub = |name: &str, listed: &[Option<Uuid>]| {
+        let spec = json!({"repository": "vault", "operation": "verify"});
+        let task = world.create::<BackupJob>(name, spec).unwrap();
+        world.run_control_loop();
+        let job_key = world.key::<BackupJob>(name);
+        world.report(&job_key, LISTED, &json!(listed));
+        world.report(&job_key, "result", &json!({"finished": world.now}));
+        world.run_control_loop();
+        world.outcome(task)
+    };
+    assert_eq!(scrub("first", &[archive]), "succeeded");
+    let outcome = scrub("second", &[]);
+    assert!(outcome.contains("the archive of volume \"web-root\""), "{outcome}");
+}
+
+#[test]
+fn an_archived_volume_outlives_the_node_of_its_local_pool() {
+    let mut world = Site::new(&[]).world;
+    world.create::<Volume>(VOLUME, json!({"size": 1 << 30})).unwrap();
+    world.run_event_driven();
+    let task = start(&mut world).unwrap();
+    report(&mut world, task, "stored", None);
+    report(&mut world, task, "released", None);
+    world.add_node("n2", 8, Bytes::gib(8));
+    let usage = json!({"path": "/srv", "total": 1_u64 << 40, "free": 1_u64 << 40});
+    world.report(&world.key::<Pool>("default"), "nodes/n2", &json!({"node": "n2", "usage": usage}));
+    let mut txn = Txn::new();
+    object::remove(&mut txn, &world.snapshot(), None, &world.get::<Node>("n1"));
+    world.commit(&txn).unwrap();
+    world.run_control_loop();
+    assert_eq!(world.get::<Volume>(VOLUME).status.location.unwrap().node.as_str(), "n2");
+
+    let volume = world.get::<Volume>(VOLUME);
+    world.submit(|request| archive::recall(request, &volume)).unwrap();
+    let refused = world.set::<Volume>(VOLUME, &json!({"size": 2_u64 << 30}));
+    assert!(error_text(refused).contains("restored from its archive in repository \"vault\""));
 }
 
 #[test]

@@ -149,7 +149,7 @@ impl crate::storage::volume::VolumeStatus {
         let what = if self.is_read_only() { "read-only view of" } else { "being restored from" };
         let error = self.restore_progress(restore.request).and_then(|it| it.error.as_ref());
         let error = error.map(|error| format!(": {}", error.message)).unwrap_or_default();
-        Some(format!("{what} backup \"{}\"{error}", restore.backup))
+        Some(format!("{what} {}{error}", self.describe_source(restore)))
     }
 
     /// The restore that has yet to complete the volume's content.

@@ -5,6 +5,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::volume::VolumeStatus;
+use crate::backup::restore::VolumeRestore;
 use crate::error::Error;
 use crate::kind::{Body, Verb, VerbResponse};
 use crate::name::Name;
@@ -118,5 +119,20 @@ impl VolumeStatus {
 
     pub fn is_archived(&self) -> bool {
         self.archive.as_ref().is_some_and(|archive| archive.phase == ArchivePhase::Archived)
+    }
+
+    /// Whether the volume is archived and its pool holds nothing of it, so any node can recall it.
+    pub fn is_released(&self) -> bool {
+        let step = self.archive_report().map(|progress| progress.step);
+        self.is_archived() && step == Some(ArchiveStep::Released)
+    }
+
+    /// Names the backup or the archive that a restore of this volume reads, for messages.
+    pub fn describe_source(&self, restore: &VolumeRestore) -> String {
+        if self.archive.as_ref().is_some_and(|archive| archive.id == restore.id) {
+            format!("its archive in repository \"{}\"", restore.repository)
+        } else {
+            format!("backup \"{}\"", restore.backup)
+        }
     }
 }
