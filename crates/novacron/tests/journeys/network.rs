@@ -2,9 +2,11 @@
 
 mod balancer;
 pub mod bridges;
+mod defaults;
 pub mod fixture;
 pub mod isolation;
 pub mod ports;
 pub mod routing;
+mod spoofing;
 pub mod two_tier;
 pub mod vlan;

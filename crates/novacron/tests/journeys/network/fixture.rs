@@ -1,14 +1,14 @@
 //! A cluster for managed networks, with a client outside it, and TCP probes.
 
 use std::io::{Read, Result, Write};
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use novacron_lab::{Lab, Netns, StandInGuest};
 use serde_json::Value;
 
 use crate::support::cluster::TestCluster;
-use crate::support::daemon::{Daemon, eventually};
+use crate::support::daemon::{Daemon, TIMEOUT, eventually};
 
 /// A machine on the nodes' LAN that runs no daemon.
 pub const OUTSIDE: &str = "outside";
@@ -61,6 +61,12 @@ impl Site {
         let place = format!("--cpus 1 --memory 32MiB --node-label host={node} --network app");
         self.run(&format!("--project {project} create {name} {place} {flags}"));
         self.lab().stand_in(project, name).unwrap()
+    }
+
+    /// The network `app`, once it has a gateway.
+    pub fn network_with_gateway(&self) -> Value {
+        let has_gateway = |network: &Value| network["status"]["gateway"]["node"].is_string();
+        self.api.until(&words("network show app"), "a gateway", has_gateway)
     }
 
     /// Attaches a floating IP to a VM, and returns its address.
@@ -120,4 +126,16 @@ pub fn wait_for_reply(from: &StandInGuest, address: impl Into<IpAddr>, port: u16
         probe(from, address, port).is_some()
     });
     probe(from, address, port).unwrap()
+}
+
+/// The datagrams that arrive before the one that ends with `end`.
+pub fn received(socket: &UdpSocket) -> Vec<String> {
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut buffer = [0; 64];
+    let next = || {
+        let length = socket.recv(&mut buffer).unwrap();
+        let text = String::from_utf8_lossy(&buffer[..length]).into_owned();
+        Some(text).filter(|text| !text.ends_with("end"))
+    };
+    std::iter::from_fn(next).collect()
 }

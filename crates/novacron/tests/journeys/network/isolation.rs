@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use novacron_lab::StandInGuest;
 
-use super::fixture::{OUTSIDE, Site, greet, probe, serve, wait_for_reply, words};
+use super::fixture::{OUTSIDE, Site, greet, probe, received, serve, wait_for_reply, words};
 use crate::support::daemon::{Daemon, TIMEOUT, eventually, state_of};
 
 /// Receives datagrams on port 9.
@@ -17,17 +17,6 @@ fn send(guest: &StandInGuest, source: &str, to: &str, text: &str) {
     let socket = guest.netns.enter(|| UdpSocket::bind((source, 0))).unwrap();
     socket.set_broadcast(true).unwrap();
     socket.send_to(text.as_bytes(), (to, 9)).unwrap();
-}
-
-/// The datagrams that arrive before the one that says `end`.
-fn received(socket: &UdpSocket) -> Vec<String> {
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let mut buffer = [0; 64];
-    let next = || {
-        let length = socket.recv(&mut buffer).unwrap();
-        Some(String::from_utf8_lossy(&buffer[..length]).into_owned()).filter(|text| text != "end")
-    };
-    std::iter::from_fn(next).collect()
 }
 
 #[test]

@@ -1,11 +1,15 @@
-//! Real guests on managed networks: two tenants' applications, live migration, and the loopback
-//! block of `user` networks.
+//! Real guests on managed networks: two tenants' applications, live migration, failover, and the
+//! loopback block of `user` networks.
 
+use std::fmt::Display;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{IpAddr, TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream};
 
-use super::fixture::{OUTSIDE, Site, words};
-use crate::support::daemon::{TIMEOUT, eventually, guest};
+use novacron_lab::Daemon;
+use rustix::process::Signal;
+
+use super::fixture::{OUTSIDE, Site, greet, words};
+use crate::support::daemon::{TIMEOUT, eventually, guest, signal};
 
 const SMALL: &str = "--cpus 1 --memory 192MiB";
 
@@ -28,12 +32,17 @@ fn sh(site: &Site, project: &str, vm: &str, script: &str) -> String {
         .retry_until_success(TIMEOUT, &["--project", project, "exec", vm, "--", "sh", "-c", script])
 }
 
-fn fetch(site: &mut Site, address: IpAddr, path: &str) -> String {
+fn fetch(site: &mut Site, address: impl Display, path: &str) -> String {
     let lab = &*site.lab();
     let get =
         || lab.shell(OUTSIDE, &format!("curl -sf --noproxy '*' -m 5 http://{address}/{path}"));
     eventually(&format!("a page from {address}"), || get().is_ok());
     get().unwrap()
+}
+
+/// The host port 8080 of a node.
+fn forwarded_port(node: &str) -> String {
+    format!("10.89.0.{}:8080", 1 + "abc".find(node).unwrap())
 }
 
 #[test]
@@ -63,15 +72,26 @@ fn two_tenants_run_two_tier_applications_on_one_subnet() {
         let probe = format!("timeout 3 wget -q -O - http://{foreign}/data || echo unreachable");
         assert_eq!(sh(&site, project, "web", &probe).trim(), "unreachable");
     }
+
+    // Blue's `db` announces the address of red's, which only blue's `web` notices.
+    site.run("--project blue:shop set db --allow-address 10.10.0.6");
+    sh(&site, "blue:shop", "db", "ip address replace 10.10.0.6/24 dev eth0");
+    sh(&site, "blue:shop", "db", "arping -U -c 2 -I eth0 -s 10.10.0.6 10.10.0.6");
+    for tenant in ["blue", "red"] {
+        let get = "timeout 5 wget -q -O - http://10.10.0.6/data";
+        let page = sh(&site, &format!("{tenant}:shop"), "web", get);
+        assert_eq!(page.trim(), format!("{tenant} data"));
+    }
 }
 
 #[test]
-fn tcp_connections_survive_a_live_migration() {
+fn tcp_connections_survive_live_migrations_and_daemon_restarts() {
     let mut site = Site::start();
     site.run("network create app --subnet 10.10.0.0/24");
-    site.run("security-group create web --allow tcp:7");
+    site.run("security-group create web --allow tcp:7 --allow tcp:80");
     import(&site, "default");
-    site.run(&format!("launch micro web {SMALL} --network app --security-group web"));
+    let nic = "--network app --security-group web --port 0.0.0.0:8080:80";
+    site.run(&format!("launch micro web {SMALL} {nic}"));
     let address = site.floating_ip("default", "web");
     let listener = site.lab().enter(OUTSIDE, || TcpListener::bind("0.0.0.0:7")).unwrap();
     sh(&site, "default", "web", "ip route | grep -q default && nslookup web");
@@ -82,18 +102,66 @@ fn tcp_connections_survive_a_live_migration() {
     let outbound = listener.accept().unwrap().0;
     let inbound = site.lab().enter(OUTSIDE, || TcpStream::connect((address, 7))).unwrap();
     let mut connections = [outbound, inbound].map(BufReader::new);
+    let mut expect_echo = |text: &str| {
+        for connection in &mut connections {
+            connection.get_ref().set_read_timeout(Some(TIMEOUT)).unwrap();
+            writeln!(connection.get_mut(), "{text}").unwrap();
+            let mut line = String::new();
+            connection.read_line(&mut line).unwrap();
+            assert_eq!(line.trim(), text);
+        }
+    };
     for target in ["a", "b", "c", "a"] {
         if site.json("show web")["status"]["placement"]["node"] != target {
             site.run(&format!("migrate web --to {target}"));
         }
-        for connection in &mut connections {
-            connection.get_ref().set_read_timeout(Some(TIMEOUT)).unwrap();
-            writeln!(connection.get_mut(), "on {target}").unwrap();
-            let mut line = String::new();
-            connection.read_line(&mut line).unwrap();
-            assert_eq!(line.trim(), format!("on {target}"));
+        expect_echo(&format!("on {target}"));
+        assert!(fetch(&mut site, forwarded_port(target), "").contains("micro guest"));
+    }
+    // A crash, and the stop of an upgrade.
+    for stop in [Signal::KILL, Signal::TERM] {
+        let lab = site.lab();
+        for node in ["a", "b", "c"] {
+            signal(lab.pid(node).unwrap(), stop);
+            eventually("the daemon to exit", || lab.daemon(node).unwrap() == Daemon::Down);
+            expect_echo("without the daemon");
+            lab.start(node).unwrap();
+            lab.ready(node).unwrap();
+            expect_echo("with a new daemon");
         }
     }
+}
+
+#[test]
+fn a_floating_ip_a_forward_and_outbound_traffic_survive_the_loss_of_the_gateway_and_vm() {
+    let mut site = Site::start();
+    let (pool, image) = (site.lab().data("shared"), guest("micro"));
+    std::fs::create_dir(&pool).unwrap();
+    site.api.run(&["pool", "create", "shared", "--shared", "--path", pool.to_str().unwrap()]);
+    let image = image.to_str().unwrap();
+    site.api.run(&["image", "import", image, "--name", "micro", "--pool", "shared"]);
+    site.run("network create app --subnet 10.10.0.0/24");
+    site.run("create keeps-the-gateway --cpus 1 --memory 32MiB --network app");
+    let network = site.network_with_gateway();
+    let lost = network["status"]["gateway"]["node"].as_str().unwrap();
+    let nic = "--network app --port 0.0.0.0:8080:80";
+    site.run(&format!("launch micro web {SMALL} {nic} --node-label host={lost}"));
+    site.run("set web --anywhere --ha restart");
+    let address = site.floating_ip("default", "web");
+    fetch(&mut site, address, "");
+
+    site.api = site.cluster.node(if lost == "a" { "b" } else { "a" });
+    site.lab().cut(&[lost]).unwrap();
+    let web = site.api.vm_until("web", "on another node", |vm| {
+        vm["status"]["placement"]["node"].as_str().is_some_and(|node| node != lost)
+    });
+    let forward = forwarded_port(web["status"]["placement"]["node"].as_str().unwrap());
+    for entry in [address.to_string(), forward] {
+        assert!(fetch(&mut site, entry, "").contains("micro guest"));
+    }
+    greet(site.lab().enter(OUTSIDE, || TcpListener::bind("0.0.0.0:80")).unwrap(), "outside");
+    let greeting = sh(&site, "default", "web", "sleep 2 | timeout 5 nc 10.89.0.4 80 | grep sees");
+    assert_eq!(greeting.trim(), format!("outside sees {address}"));
 }
 
 #[test]
@@ -101,7 +169,7 @@ fn user_networks_reach_no_port_and_tenants_not_the_loopback() {
     let mut site = Site::start();
     let tenant = site.add_tenant("red");
     let listener = site.lab().enter("a", || TcpListener::bind("127.0.0.1:9000")).unwrap();
-    super::fixture::greet(listener, "loopback");
+    greet(listener, "loopback");
     let private = site.guest(&tenant, "db", "a", "");
     super::fixture::serve(&private.netns, 9000, "private");
     let host_address = private.port["spec"]["host_address"].as_str().unwrap();
