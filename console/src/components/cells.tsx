@@ -1,12 +1,12 @@
 // Cells that several lists share.
 import type { AnyObject } from '../api/types'
-import { age } from './format'
+import { age, dateTime } from './format'
 import { useNow } from './hooks'
 import type { Column } from './table/columns'
 
 export function Age({ from }: { from: string }) {
   const now = useNow()
-  return <span title={new Date(from).toLocaleString()}>{age(from, now)}</span>
+  return <span title={dateTime(from)}>{age(from, now)}</span>
 }
 
 export function Labels({ labels }: { labels?: Record<string, string> }) {

@@ -25,5 +25,5 @@ export function labelsInUse(objects: readonly AnyObject[]): string[] {
   for (const object of objects)
     for (const [key, value] of Object.entries(object.meta.labels ?? {}))
       counts.set(`${key}=${value}`, (counts.get(`${key}=${value}`) ?? 0) + 1)
-  return [...counts].sort((a, b) => b[1] - a[1] || a[0].localeCompare(b[0])).map(([label]) => label)
+  return [...counts].sort((a, b) => b[1] - a[1] || (a[0] < b[0] ? -1 : 1)).map(([label]) => label)
 }
