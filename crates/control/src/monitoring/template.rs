@@ -48,7 +48,7 @@ pub(super) fn check(field: &str, template: &str) -> Result<()> {
 pub(super) fn render(template: &str, labels: &BTreeMap<String, String>, value: f64) -> String {
     if template.is_empty() {
         let pairs: Vec<_> = labels.iter().map(|(name, text)| format!("{name}={text}")).collect();
-        let subject = if pairs.is_empty() { "the value".to_owned() } else { pairs.join(", ") };
+        let subject = if pairs.is_empty() { "value".to_owned() } else { pairs.join(", ") };
         return format!("{subject}: {}", format_value(value));
     }
     let fill = |part| match part {
@@ -76,7 +76,7 @@ mod tests {
         let labels = BTreeMap::from([("vm".to_owned(), "{{ $value }}".to_owned())]);
         let text = render("{{$labels.vm}} is {{ $value }}{{ $labels.no }}", &labels, 0.912_345);
         assert_eq!(text, "{{ $value }} is 0.9123");
-        assert_eq!(render("", &BTreeMap::new(), 123_456.7), "the value: 123457");
+        assert_eq!(render("", &BTreeMap::new(), 123_456.7), "value: 123457");
     }
 
     #[test]
