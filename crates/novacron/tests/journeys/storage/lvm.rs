@@ -22,9 +22,13 @@ const SET_UP: &str = "
     lvchange --errorwhenfull y vg0/tiny
 ";
 
+pub fn is_on_test_host() -> bool {
+    std::env::var_os("NOVACRON_ON_TEST_HOST").is_some()
+}
+
 /// Runs the named test on a test host. Returns `false` there, where the test must do its work.
 fn ran_on_test_host(name: &str) -> bool {
-    if std::env::var_os("NOVACRON_ON_TEST_HOST").is_some() {
+    if is_on_test_host() {
         return false;
     }
     let dir = tempfile::tempdir().unwrap();

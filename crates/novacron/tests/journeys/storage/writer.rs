@@ -13,11 +13,22 @@ const WRITER: &[u8] = include_bytes!("writer/writer.bin");
 /// The disk has the guest's records first, and from here on data that never changes.
 const PAYLOAD_AT: usize = 56 << 20;
 const PAYLOAD_MIB: u32 = 8;
+/// The offset of the boot sector's pause between two writes, in timer ticks.
+const TICKS_AT: usize = 508;
 pub const VOLUME: [&str; 3] = ["volume", "show", "data"];
+
+/// At full speed, the guest would take most of the CPU of the nested test host.
+fn boot_sector() -> Vec<u8> {
+    let mut sector = WRITER.to_vec();
+    if super::lvm::is_on_test_host() {
+        sector[TICKS_AT] = 18;
+    }
+    sector
+}
 
 /// Starts the guest on a raw volume in `pool`. `more` are flags of `vm create`.
 pub fn start(daemon: &Daemon, pool: &str, more: &[&str]) {
-    let mut disk = WRITER.to_vec();
+    let mut disk = boot_sector();
     disk.resize(PAYLOAD_AT, 0);
     disk.extend(incompressible_bytes(1, PAYLOAD_MIB));
     let file = daemon.data().join("writer.raw");
@@ -79,7 +90,7 @@ pub fn assert_payload(daemon: &Daemon, volume: &str) -> usize {
     let output = daemon.cli(&["volume", "export", volume, "-", "--format", "raw"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let is_intact = output.stdout[PAYLOAD_AT..].starts_with(&incompressible_bytes(1, PAYLOAD_MIB));
-    assert!(is_intact && output.stdout.starts_with(WRITER), "volume {volume} is damaged");
+    assert!(is_intact && output.stdout.starts_with(&boot_sector()), "volume {volume} is damaged");
     output.stdout.len()
 }
 

@@ -59,11 +59,13 @@ decimal:
         call    print
         addl    $8, sector
         # The BIOS timer tick count is at 0x46c.
-        movw    0x46c, %ax
+        movw    0x46c, %bx
 wait:
         hlt
-        cmpw    0x46c, %ax
-        je      wait
+        movw    0x46c, %ax
+        subw    %bx, %ax
+        cmpw    ticks, %ax
+        jb      wait
         jmp     write
 
 # Writes %al to the first serial port.
@@ -93,5 +95,7 @@ sectors:
         .word   record, 0
 sector: .long   0, 0
 
-        .org    510
+# The timer ticks of 55 ms between two writes. A test may change it.
+        .org    508
+ticks:  .word   1
         .word   0xaa55
