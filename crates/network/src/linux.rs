@@ -14,7 +14,7 @@
 //!
 //! * `process`: the process that keeps a namespace alive.
 //! * `overlay`, `bridged`: the links of the two kinds of uplink.
-//! * `port_rules`, `router_rules`, `host_rules`: nftables rulesets, each replaced atomically.
+//! * `port_rules`, `router_rules`, `host_rules`: the rulesets, which `nftables` changes atomically.
 //! * `dnsmasq`: DHCP, router advertisements and DNS.
 //! * `host`: the node's rules, floating IPs and Docker's firewall.
 
@@ -22,6 +22,7 @@ mod bridged;
 mod dnsmasq;
 mod host;
 mod host_rules;
+mod nftables;
 mod overlay;
 mod port_rules;
 mod process;
@@ -40,6 +41,7 @@ use crate::driver::{Failures, NetworkConfig, NetworkDriver, NodeNetworks, Uplink
 use crate::namespace::{self, Namespace};
 use host::Host;
 pub(crate) use host::own_addresses;
+use nftables::Table;
 use process::Holder;
 
 /// The UDP port of VXLAN.
@@ -221,10 +223,7 @@ fn configure(
         if applied.is_none() {
             enable_bridge_conntrack(namespace)?;
         }
-        let ruleset = port_rules::ruleset(network);
-        if applied.is_none_or(|applied| port_rules::ruleset(applied) != ruleset) {
-            namespace.run("nft", &["-f", "-"], &ruleset)?;
-        }
+        apply_rules(namespace, network, applied)?;
     }
     match &network.uplink {
         Uplink::Bridge { bridge, vlan, .. } => bridged::ensure(holder, network.uid, bridge, *vlan),
@@ -241,6 +240,23 @@ fn configure(
             files.ensure(namespace, network, config)
         }
     }
+}
+
+fn apply_rules(
+    namespace: &Namespace,
+    network: &NetworkConfig,
+    applied: Option<&NetworkConfig>,
+) -> Result<()> {
+    let load = |script: String| namespace.run("nft", &["-f", "-"], &script).map(drop);
+    let tables = port_rules::tables(network);
+    if let Some(before) = applied.map(port_rules::tables) {
+        let script: String = tables.iter().zip(&before).map(|(new, old)| new.update(old)).collect();
+        // An update fails as a whole if another program has changed the tables.
+        if script.is_empty() || load(script).is_ok() {
+            return Ok(());
+        }
+    }
+    load(tables.iter().map(Table::replace).collect())
 }
 
 /// Passes bridged packets through connection tracking, in this namespace only.
@@ -265,27 +281,6 @@ fn link_names(namespace: &Namespace) -> Result<Vec<String>> {
 
 fn io_failed(path: &Path, error: &std::io::Error) -> Error {
     Error::unavailable(format!("cannot write {}: {error}", path.display()))
-}
-
-/// Formats an nftables set, such as `{ 1, 2 }`. It must not be empty.
-fn set<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
-    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    format!("{{ {} }}", items.join(", "))
-}
-
-/// Formats a chain that other rules jump to.
-fn chain(name: &str, rules: &[String]) -> String {
-    format!("chain {name} {{\n{}\n}}", rules.join("\n"))
-}
-
-/// Formats a base chain. `hook` is its type, hook and priority.
-fn base_chain(name: &str, hook: &str, rules: &[String]) -> String {
-    format!("chain {name} {{\ntype {hook};\n{}\n}}", rules.join("\n"))
-}
-
-/// Formats the commands that replace a table in one transaction.
-fn table(name: &str, parts: &[String]) -> String {
-    format!("table {name}\ndelete table {name}\ntable {name} {{\n{}\n}}\n", parts.join("\n"))
 }
 
 /// One rule or command per line of the text.

@@ -8,8 +8,9 @@ use std::path::PathBuf;
 use novacron_model::Result;
 use novacron_model::compute::vm::Protocol;
 
+use super::nftables::{Definition, Table};
 use super::overlay::UPLINK_PREFIX;
-use super::{GuestUser, host_rules, io_failed, table};
+use super::{GuestUser, host_rules, io_failed};
 use crate::arp;
 use crate::driver::{NodeNetworks, Translation};
 use crate::namespace::{Namespace, find_program};
@@ -24,7 +25,7 @@ pub(super) struct Host {
     tag: String,
     guest_user: Option<GuestUser>,
     block_loopback: bool,
-    chains: Option<Vec<String>>,
+    chains: Option<Vec<Definition>>,
     addresses: Option<BTreeSet<Ipv4Addr>>,
     translations: Option<Vec<Translation>>,
 }
@@ -61,12 +62,8 @@ impl Host {
         marked.map_err(|error| io_failed(&self.marker, &error))?;
         // An address must not outlast the rules that keep it from the node's services.
         self.remove_addresses(&host_rules::floating_addresses(desired))?;
-        let name = format!("inet novacron_{}", self.tag);
-        let mut script = table(&name, &chains);
-        if chains.is_empty() {
-            script = format!("table {name}\ndelete table {name}\n");
-        }
-        Namespace::HOST.run("nft", &["-f", "-"], &script)?;
+        let table = Table { name: format!("inet novacron_{}", self.tag), objects: chains.clone() };
+        Namespace::HOST.run("nft", &["-f", "-"], &table.replace())?;
         self.forget_connections(desired);
         let routes = desired.networks.iter().any(|network| network.overlay().is_some());
         if routes {

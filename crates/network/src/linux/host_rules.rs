@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use novacron_model::compute::vm::Protocol;
 use novacron_model::network::addressing::HOST_BLOCK;
 
+use super::nftables::{Definition, base_chain, set};
 use super::overlay::{HOST_ADDRESS, UPLINK_PREFIX, identifiers};
-use super::{LinuxNetworks, VXLAN_PORT, base_chain, lines, set};
+use super::{LinuxNetworks, VXLAN_PORT, lines};
 use crate::driver::{NetworkConfig, NodeNetworks, Translation};
 
 /// The connection mark of a port forward on one of the node's own addresses.
@@ -24,16 +25,15 @@ pub(super) fn chains(
     desired: &NodeNetworks,
     confined: &BTreeSet<u32>,
     guests_are_root: bool,
-) -> Vec<String> {
+) -> Vec<Definition> {
     let overlays = desired.networks.iter().filter_map(NetworkConfig::overlay);
     let ids: Vec<u32> = overlays.flat_map(identifiers).collect();
     let (mut input, mut output) = (Vec::new(), Vec::new());
     if !ids.is_empty() {
-        let overlay = format!("udp dport {VXLAN_PORT} @th,96,24 {}", set(&ids));
         if !desired.members.is_empty() {
-            input.push(format!("{overlay} ip saddr {} accept", set(&desired.members)));
+            input.push(format!("udp dport {VXLAN_PORT} ip saddr {} accept", set(&desired.members)));
         }
-        input.push(format!("{overlay} drop"));
+        input.push(format!("udp dport {VXLAN_PORT} @th,96,24 {} drop", set(&ids)));
     }
     for (address, ports) in &desired.held {
         // The node's services that listen on all addresses.
@@ -122,7 +122,7 @@ fn forward(desired: &NodeNetworks) -> Vec<String> {
     rules
 }
 
-fn translation(desired: &NodeNetworks) -> Vec<String> {
+fn translation(desired: &NodeNetworks) -> Vec<Definition> {
     let uplinks = format!("\"{UPLINK_PREFIX}*\"");
     let (whole, single): (Vec<&Translation>, Vec<&Translation>) =
         desired.floating.iter().partition(|it| it.port.is_none());

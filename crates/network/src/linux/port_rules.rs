@@ -3,6 +3,9 @@
 //! The rules are in the bridge family, which knows a frame's ports. That family has no connection
 //! tracking on every kernel, so the `inet` table marks the packets of known connections, which
 //! `br_netfilter` shows to it. Rules match taps by name and exist before the taps do.
+//!
+//! Every base chain slows down each packet, so a bridged packet passes only three, and two more if
+//! a port on its node has egress rules or a bandwidth limit.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,7 +16,8 @@ use novacron_model::network::port::PortSpec;
 use novacron_model::network::security_group::{IpProtocol, SecurityRule, TrafficDirection};
 use novacron_model::network::{Cidr, addressing};
 
-use super::{base_chain, bridged, chain, lines, router_rules, set, table};
+use super::nftables::{Definition, Table, base_chain, chain, named_set, set};
+use super::{bridged, lines, router_rules};
 use crate::driver::{NetworkConfig, PortConfig, Uplink};
 
 /// The virtual router MAC addresses of VRRP, for IPv4 and IPv6.
@@ -33,32 +37,51 @@ const ESSENTIAL: &str = "meta mark 1 tcp flags & (syn | ack) != syn accept
 const ROGUE_SERVERS: &str = "udp sport 67 udp dport 68 drop
     udp sport 547 udp dport 546 drop
     icmpv6 type { nd-router-advert, nd-redirect } drop";
+/// Neighbour discovery of a guest that has no address yet.
+const UNSPECIFIED_SOURCE: &str = "ip6 saddr :: icmpv6 type { 131, 133, 135, 143 } accept
+    drop";
+/// The first rules of the `inet` table's forward chain, which bridged and routed packets pass.
+pub(super) const MARK_FORWARDED: &str =
+    "oifname br0 ct state established,related meta mark set 1 accept
+    meta mark set 0";
 
-pub(super) fn ruleset(network: &NetworkConfig) -> String {
-    let groups = group_rules(network);
-    let mut inet = vec![
-        base_chain(
-            "track",
-            "filter hook prerouting priority -150",
-            &lines("meta mark set 0\nct state established,related meta mark set 1"),
-        ),
-        base_chain("local", "filter hook output priority -150", &lines("meta mark set 1")),
-    ];
-    let mut bridge = groups.clone();
+/// The `inet` and the `bridge` table.
+pub(super) fn tables(network: &NetworkConfig) -> [Table; 2] {
+    let mut bridge = group_rules(network);
+    let mut inet =
+        vec![base_chain("local", "filter hook output priority -150", &lines("meta mark set 1"))];
     if let Some(overlay) = network.overlay() {
-        inet.extend(groups);
+        inet.extend(bridge.clone());
         inet.extend(router_rules::routing(network, overlay));
         bridge.extend(router_rules::anycast(overlay));
+    } else {
+        inet.push(base_chain("bridged", "filter hook forward priority 0", &lines(MARK_FORWARDED)));
     }
-    bridge.extend([chain("essential", &lines(ESSENTIAL)), chain("rogue", &lines(ROGUE_SERVERS))]);
+    bridge.extend([
+        chain("essential", &lines(ESSENTIAL)),
+        chain("rogue", &lines(ROGUE_SERVERS)),
+        chain("unspecified", &lines(UNSPECIFIED_SOURCE)),
+        chain("services", &services(network)),
+    ]);
+    let mut restricted = Vec::new();
     for port in network.local_ports() {
-        let tap = tap_name(&port.spec);
+        let (tap, egress) = (tap_name(&port.spec), egress(network, port));
         bridge.push(chain(&format!("spoof_{tap}"), &spoofing(network, &port.spec)));
-        bridge.push(chain(&format!("from_{tap}"), &egress(network, port)));
         bridge.push(chain(&format!("to_{tap}"), &ingress(network, port)));
+        if !egress.is_empty() {
+            bridge.push(chain(&format!("from_{tap}"), &egress));
+            restricted.push(format!("\"{tap}\" : goto from_{tap}"));
+        }
+    }
+    if !restricted.is_empty() {
+        let track = lines("ct state established,related meta mark set 1 accept\nmeta mark set 0");
+        inet.push(base_chain("track", "filter hook prerouting priority -150", &track));
+        let by_port = format!("iifname vmap {}", set(restricted));
+        bridge.push(base_chain("egress", "filter hook prerouting priority 100", &[by_port]));
     }
     bridge.extend(dispatch(network));
-    table("inet novacron", &inet) + &table("bridge novacron", &bridge)
+    [("inet", inet), ("bridge", bridge)]
+        .map(|(family, objects)| Table { name: format!("{family} novacron"), objects })
 }
 
 pub(super) fn tap_name(port: &PortSpec) -> String {
@@ -70,24 +93,31 @@ fn mac_of(port: &PortSpec) -> [u8; 6] {
     port.mac.parse().map_or(derived, MacAddress::octets)
 }
 
-/// The base chains. A tap without a port can neither send nor receive.
-fn dispatch(network: &NetworkConfig) -> Vec<String> {
-    let uplink = match &network.uplink {
-        Uplink::Overlay(_) => "vx0",
-        Uplink::Bridge { vlan, .. } => bridged::uplink(*vlan),
+/// The base chains of every network. A tap without a port can neither send nor receive.
+fn dispatch(network: &NetworkConfig) -> [Definition; 3] {
+    let (uplink, from_uplink) = match &network.uplink {
+        Uplink::Overlay(_) => ("vx0", "goto router_receive"),
+        Uplink::Bridge { vlan, .. } => (bridged::uplink(*vlan), "accept"),
     };
-    let by_port = |selector: &str, prefix: &str| {
+    let by_port = |selector: &str, for_uplink: &str, prefix: &str| {
         let taps = network.local_ports().map(|port| tap_name(&port.spec));
-        let verdicts = taps.map(|tap| format!("\"{tap}\" : goto {prefix}_{tap}"));
-        let verdicts = set(verdicts.chain([format!("\"{uplink}\" : accept")]));
-        [format!("{selector} vmap {verdicts}"), "drop".to_owned()]
+        let verdicts: Vec<_> = taps.map(|tap| format!("\"{tap}\" : goto {prefix}_{tap}")).collect();
+        let mut rules = vec![format!("{selector} \"{uplink}\" {for_uplink}")];
+        rules.extend((!verdicts.is_empty()).then(|| format!("{selector} vmap {}", set(verdicts))));
+        rules.push("drop".to_owned());
+        rules
     };
-    vec![
+    let incoming = by_port("iifname", from_uplink, "spoof");
+    // VXLAN would look up a route for each marked packet, and by the node's rules for that mark.
+    let outgoing = by_port("oifname", "meta mark set 0 accept", "to");
+    let mut bridged = vec![format!("meta l4proto != tcp iifname != \"{uplink}\" jump rogue")];
+    bridged.extend(outgoing.clone());
+    [
         // Before the bridge learns the source, and before connection tracking at priority 0.
-        base_chain("spoof", "filter hook prerouting priority -300", &by_port("iifname", "spoof")),
-        base_chain("egress", "filter hook prerouting priority 100", &by_port("iifname", "from")),
-        base_chain("bridged", "filter hook forward priority -200", &by_port("oifname", "to")),
-        base_chain("routed", "filter hook output priority -200", &by_port("oifname", "to")),
+        base_chain("spoof", "filter hook prerouting priority -300", &incoming),
+        // After `br_netfilter` has run the `inet` table's forward chain.
+        base_chain("bridged", "filter hook forward priority 100", &bridged),
+        base_chain("routed", "filter hook output priority -200", &outgoing),
     ]
 }
 
@@ -129,13 +159,9 @@ fn spoofing(network: &NetworkConfig, port: &PortSpec) -> Vec<String> {
             if mask == 0 { String::new() } else { format!("@th,64,128 & {mask:#x} == {value:#x}") };
         rules.push(format!("icmpv6 type nd-neighbor-advert {target} accept"));
     }
-    rules.extend(lines(&format!(
-        "icmpv6 type nd-neighbor-advert drop
-         ip6 saddr {} accept
-         ip6 saddr :: icmpv6 type {{ 131, 133, 135, 143 }} accept
-         drop",
-        set(v6)
-    )));
+    rules.push("icmpv6 type nd-neighbor-advert drop".to_owned());
+    rules.extend(v6.iter().map(|block| format!("ip6 saddr {block} accept")));
+    rules.push("goto unspecified".to_owned());
     rules
 }
 
@@ -152,19 +178,23 @@ fn limit(port: &PortSpec) -> Option<String> {
     Some(format!("limit rate over {bytes_per_second} bytes/second drop"))
 }
 
+/// Accepts requests to DHCP servers and to the network's own DNS server.
+fn services(network: &NetworkConfig) -> Vec<String> {
+    let mut rules = lines("udp sport 68 udp dport 67 accept\nudp sport 546 udp dport 547 accept");
+    if let Some(overlay) = network.overlay() {
+        let dns = "meta l4proto { tcp, udp } th dport 53 accept";
+        rules.push(format!("ip daddr {} {dns}", overlay.subnet.nth_v4(1)));
+        let router6 = overlay.subnet6.map(|subnet| subnet.nth_v6(1));
+        rules.extend(router6.map(|router| format!("ip6 daddr {router} {dns}")));
+    }
+    rules
+}
+
 fn egress(network: &NetworkConfig, port: &PortConfig) -> Vec<String> {
-    let mut rules = lines("meta l4proto != tcp jump rogue");
-    rules.extend(limit(&port.spec));
+    let mut rules = Vec::from_iter(limit(&port.spec));
     let own = port.spec.security_groups.iter().filter_map(|name| network.groups.get(name));
     if own.flatten().any(|rule| rule.direction == TrafficDirection::Egress) {
-        rules.push("jump essential".to_owned());
-        rules.extend(lines("udp sport 68 udp dport 67 accept\nudp sport 546 udp dport 547 accept"));
-        if let Some(overlay) = network.overlay() {
-            let dns = "meta l4proto { tcp, udp } th dport 53 accept";
-            rules.push(format!("ip daddr {} {dns}", overlay.subnet.nth_v4(1)));
-            let router6 = overlay.subnet6.map(|subnet| subnet.nth_v6(1));
-            rules.extend(router6.map(|router| format!("ip6 daddr {router} {dns}")));
-        }
+        rules.extend(lines("jump essential\njump services"));
         rules.extend(group_jumps(network, port, TrafficDirection::Egress));
     }
     rules
@@ -208,7 +238,7 @@ fn group_chain(group: &Name, direction: TrafficDirection) -> String {
 }
 
 /// The member sets of the groups that rules refer to, and two chains for each group.
-fn group_rules(network: &NetworkConfig) -> Vec<String> {
+fn group_rules(network: &NetworkConfig) -> Vec<Definition> {
     let mut parts = Vec::new();
     let referenced: BTreeSet<&Name> =
         network.groups.values().flatten().filter_map(|rule| rule.group.as_ref()).collect();
@@ -217,13 +247,8 @@ fn group_rules(network: &NetworkConfig) -> Vec<String> {
         let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =
             members.flat_map(|port| port.spec.addresses()).partition(IpAddr::is_ipv4);
         for (prefix, kind, addresses) in [("ip", "ipv4_addr", v4), ("ip6", "ipv6_addr", v6)] {
-            let elements = if addresses.is_empty() {
-                String::new()
-            } else {
-                format!("elements = {}", set(addresses))
-            };
-            parts
-                .push(format!("set {} {{\ntype {kind}\n{elements}\n}}", identifier(prefix, group)));
+            let elements: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+            parts.push(named_set(&identifier(prefix, group), kind, &elements));
         }
     }
     for (name, rules) in &network.groups {

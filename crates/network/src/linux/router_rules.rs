@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use novacron_model::network::addressing::{self, LINK_LOCAL_BLOCK, NODE_BLOCK};
 use novacron_model::network::security_group::TrafficDirection;
 
+use super::nftables::{Definition, base_chain, chain, set};
 use super::overlay::{HOST_ADDRESS, ROUTER_MAC, VIA_GATEWAY, VIA_UPLINK, node_mac};
-use super::port_rules::{group_jumps, tap_name};
-use super::{VXLAN_PORT, base_chain, chain, lines, set};
+use super::port_rules::{MARK_FORWARDED, group_jumps, tap_name};
+use super::{VXLAN_PORT, lines};
 use crate::driver::{NetworkConfig, Overlay};
 
 /// Chains of the `inet` table: map the subnet to its host addresses, and keep guests out of the
 /// blocks that nodes use.
-pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<String> {
+pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<Definition> {
     let Overlay { subnet, node, .. } = overlay;
     let block = addressing::host_block(overlay.number, *subnet);
     let offset = std::net::Ipv4Addr::from_bits(subnet.size() - 1);
@@ -25,8 +26,12 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<String>
     );
     // Other sources would leave with the router's address, which the node trusts for DNS queries.
     let (first, last) = (subnet.nth_v4(2), subnet.nth_v4(subnet.size() - 2));
+    // Invalid packets are not translated, nor are connections that began on another way out.
     let mut forward = lines(&format!(
-        "ct state established,related accept
+        "{MARK_FORWARDED}
+         oifname up0 meta nfproto ipv4 ct state {{ invalid, untracked }} drop
+         oifname up0 meta nfproto ipv4 ct status & (confirmed | snat | dnat) == confirmed drop
+         ct state established,related accept
          oifname up0 ip saddr != {first}-{last} drop
          iifname up0 ip saddr {{ {subnet}, {NODE_BLOCK} }} drop
          ip daddr {{ {LINK_LOCAL_BLOCK}, {NODE_BLOCK}, 240.0.0.0-255.255.255.254 }} drop
@@ -50,25 +55,22 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<String>
     if !verdicts.is_empty() {
         forward.push(format!("iifname up0 ip daddr vmap {}", set(verdicts)));
     }
-    // Invalid packets are not translated.
-    let untranslated = format!("oifname up0 ip saddr != {block} drop");
     chains.extend([
         base_chain("inbound", "nat hook prerouting priority -100", &[inbound]),
         base_chain("outbound", "nat hook postrouting priority 100", &lines(&outbound)),
         base_chain("routing", "filter hook forward priority 0", &forward),
-        base_chain("untranslated", "filter hook postrouting priority 200", &[untranslated]),
     ]);
     chains
 }
 
 /// Chains of the `bridge` table. Every node has the router's addresses, so each serves only its
 /// own guests, and uses addresses of its own on the overlay.
-pub(super) fn anycast(overlay: &Overlay) -> Vec<String> {
+pub(super) fn anycast(overlay: &Overlay) -> Vec<Definition> {
     let (node, mac) = (overlay.node, node_mac(overlay.node));
-    let receive =
-        format!("iifname vx0 ether daddr {mac} meta pkttype set host ether daddr set {ROUTER_MAC}");
+    let receive = format!("ether daddr {mac} meta pkttype set host ether daddr set {ROUTER_MAC}");
     let input = "iifname vx0 arp operation reply accept
-                 iifname vx0 drop";
+                 iifname vx0 drop
+                 meta l4proto != tcp jump rogue";
     let unicast = "ether daddr & 01:00:00:00:00:00 == 00:00:00:00:00:00";
     let sender = format!("arp saddr ether set {mac} arp saddr ip set {node}");
     let send = format!(
@@ -78,7 +80,7 @@ pub(super) fn anycast(overlay: &Overlay) -> Vec<String> {
          drop"
     );
     vec![
-        base_chain("router_receive", "filter hook prerouting priority -310", &[receive]),
+        chain("router_receive", &[receive]),
         base_chain("router_input", "filter hook input priority -200", &lines(input)),
         base_chain("router_send", "filter hook output priority -210", &lines(&send)),
     ]
