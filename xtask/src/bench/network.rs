@@ -66,23 +66,31 @@ fn guest(lab: &Lab, node: &str, host: u8) -> Result<StandInGuest> {
 
 fn throughput(report: &mut Report, lab: &mut Lab) -> Result<()> {
     let (client, server) = (guest(lab, "a", 5)?, guest(lab, "b", 6)?);
-    let [plain_client, plain_server] = [plain_guest(lab, "a", 1)?, plain_guest(lab, "b", 2)?];
-    let (mut ours, mut plain) = (Vec::new(), Vec::new());
+    // On the nodes, the bridge's VXLAN packets pass the node's table and connection tracking too.
+    let on_nodes = [plain_guest(lab, "a", 1, 2)?, plain_guest(lab, "b", 2, 1)?];
+    lab.add("d")?;
+    lab.add("e")?;
+    let on_bare_hosts = [plain_guest(lab, "d", 4, 5)?, plain_guest(lab, "e", 5, 4)?];
+    let (mut ours, mut plain, mut bare) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         ours.push(transfer(&client.netns, &server.netns, server.address)?);
-        plain.push(transfer(&plain_client, &plain_server, Ipv4Addr::new(10, 11, 0, 2))?);
+        plain.push(transfer(&on_nodes[0], &on_nodes[1], Ipv4Addr::new(10, 11, 0, 2))?);
+        bare.push(transfer(&on_bare_hosts[0], &on_bare_hosts[1], Ipv4Addr::new(10, 11, 0, 5))?);
     }
-    let (ours, plain) = (median(&mut ours), median(&mut plain));
-    let details = format!("{ours:.1} against {plain:.1} Gbit/s; medians of {ROUNDS}");
+    let (ours, plain, bare) = (median(&mut ours), median(&mut plain), median(&mut bare));
+    let details = format!(
+        "{ours:.1} against {plain:.1} Gbit/s, and {bare:.1} on hosts without nftables; \
+         medians of {ROUNDS}"
+    );
     let what = "TCP throughput with 100 rules, against a VXLAN bridge without rules";
     report.at_least(what, ours / plain, 0.9, "×", &details);
     Ok(())
 }
 
-/// A namespace on a hand-made VXLAN bridge between the nodes 1 and 2.
-fn plain_guest(lab: &Lab, node: &str, number: u8) -> Result<Netns> {
+/// A namespace on a hand-made VXLAN bridge between the lab's machines `number` and `peer`.
+fn plain_guest(lab: &Lab, node: &str, number: u8, peer: u8) -> Result<Netns> {
     let netns = Netns::create()?;
-    let (name, peer) = (netns.name(), 3 - number);
+    let name = netns.name();
     let script = format!(
         "ip link add plain up type bridge nf_call_iptables 0
          echo 0 > /proc/sys/net/bridge/bridge-nf-call-iptables

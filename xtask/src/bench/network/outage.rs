@@ -43,7 +43,7 @@ pub(super) fn measure(report: &mut Report, lab: &mut Lab) -> Result<()> {
     let what = "packet loss in a live migration, beyond the guest's downtime";
     report.at_most(what, median(&mut beyond), 100.0, "ms", &details);
     let what = "floating IP reachable after its VM restarts elsewhere";
-    let details = "from the guest's DHCP lease; its node was also the gateway";
+    let details = "from the guest's first response on its node; its old node was also the gateway";
     report.at_most(what, failover_delay(lab)?, 1.0, "s", details);
     Ok(())
 }
@@ -52,7 +52,7 @@ fn show(lab: &Lab, node: &str, kind: &str, name: &str) -> Result<Value> {
     Ok(serde_json::from_str(&lab.run(node, &[kind, "show", name, "-o", "json"])?)?)
 }
 
-/// Whether the guest responds a SYN. Call it inside [`OUTSIDE`].
+/// Whether the guest responds to a SYN. Call it inside [`OUTSIDE`].
 fn responds() -> bool {
     let result = TcpStream::connect_timeout(&SocketAddr::from((FLOATING_IP, 9)), PROBE_TIMEOUT);
     std::thread::sleep(PROBE_PAUSE);
