@@ -73,6 +73,10 @@ pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
         Phase::ShutDown | Phase::Crashed => {
             let cause = exit_cause(view, guest.observed.phase);
             let detail = guest.observed.reason.clone().filter(|_| cause == ExitCause::Crash);
+            if !known && runtime.state == VmState::Starting && cause != ExitCause::Requested {
+                // It exited before it was seen running. That run has served the request to start.
+                runtime.observed_generation = view.vm.meta.generation;
+            }
             end_run(&mut runtime, view, cause, detail);
             Decision { runtime, then: destroy() }
         }

@@ -332,6 +332,17 @@ fn exit_cause_is_reported_before_the_process_is_killed() {
 }
 
 #[test]
+fn a_guest_that_exits_at_once_follows_the_restart_policy() {
+    for (phase, state) in [(Phase::ShutDown, VmState::Stopped), (Phase::Crashed, VmState::Failed)] {
+        let mut fixture = new();
+        fixture.vm.spec.restart = RestartPolicy::Never;
+        (fixture.runtime, fixture.guest) = (fixture.decide().runtime, Some(guest(phase)));
+        (fixture.runtime, fixture.guest) = (fixture.decide().runtime, None);
+        assert_eq!((fixture.state(), fixture.step()), (state, Step::Wait(None)));
+    }
+}
+
+#[test]
 fn guest_shutdown_restarts_only_with_policy_always() {
     let exit =
         Exit { cause: ExitCause::Guest, time: NOW, generation: 1, detail: None, refused: None };

@@ -9,6 +9,7 @@ use crate::support::daemon::{alive, list_dir, pid_of, run_on_host, state_of};
 for_each_engine! {
     a_container_goes_through_its_lifecycle
     a_private_image_needs_its_credentials_every_time
+    a_short_program_runs_once
     an_image_cannot_borrow_the_layers_of_another
     volumes_outlive_the_root_file_system
 }
@@ -69,6 +70,13 @@ fn a_private_image_needs_its_credentials_every_time(lab: &mut Fixture) {
         let refused = lab.try_launch(&format!("{image} {args}"), password);
         assert!(String::from_utf8_lossy(&refused.stderr).contains("denied access"), "{refused:?}");
     }
+}
+
+fn a_short_program_runs_once(lab: &mut Fixture) {
+    lab.import_web_server();
+    lab.launch("web job -- echo done");
+    lab.daemon.vm_until("job", "its end", |vm| vm["spec"]["run"] == "stopped");
+    assert_eq!(lab.run("logs job").trim(), "done");
 }
 
 fn an_image_cannot_borrow_the_layers_of_another(lab: &mut Fixture) {
