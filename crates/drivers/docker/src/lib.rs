@@ -106,7 +106,8 @@ impl Engine for Docker {
         let failure =
             messages.find_map(|message| Some(message.ok()?["error"].as_str()?.to_owned()));
         failure.map_or(Ok(()), |reason| {
-            Err(Error::unavailable(format!("Docker cannot load the image: {reason}")))
+            Err(Error::unavailable(format!("Docker cannot load the image: {reason}"))
+                .hint("check Docker's free space; zstd layers need Docker 23 or newer"))
         })
     }
 

@@ -199,7 +199,8 @@ impl Repository {
                     .hint("check the image's name, and the user name and password"))
             }
             StatusCode::NOT_FOUND => {
-                Err(Error::new(Code::NotFound, format!("the registry has no image {image}")))
+                Err(Error::new(Code::NotFound, format!("the registry has no image {image}"))
+                    .hint("check the image's name and tag"))
             }
             status => Err(Error::unavailable(format!("cannot pull image {image}: HTTP {status}"))),
         }
