@@ -46,6 +46,7 @@ pub use remote::remote_vm_lifecycle;
 /// The timeout for each wait; long enough for slow machines.
 const TIMEOUT: Duration = Duration::from_mins(5);
 const POLL: Duration = Duration::from_millis(20);
+const POLL_MAX: Duration = Duration::from_secs(3);
 
 /// A driver under test, with ways to restart the daemon and to kill a guest.
 #[async_trait]
@@ -569,17 +570,19 @@ pub async fn wait_for_event(events: &mut BoxStream<'static, GuestEvent>, uid: Uu
     tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("no event {name}"));
 }
 
-/// Polls until `probe` returns a value.
+/// Polls until `probe` returns a value. The interval grows, because under emulation frequent probes
+/// take the guest's CPU time.
 pub async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut probe: impl FnMut() -> F,
 ) -> T {
+    let started = tokio::time::Instant::now();
     let wait = async {
         loop {
             if let Some(value) = probe().await {
                 return value;
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep((started.elapsed() / 4).clamp(POLL, POLL_MAX)).await;
         }
     };
     tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("no {what}"))
