@@ -82,6 +82,7 @@ impl DomainConfig {
     /// The text for `xl create`.
     pub fn render(&self) -> Result<String> {
         let disks = ('a'..='z').zip(&self.disks).map(|(letter, disk)| disk.spec(letter));
+        let disks = disks.collect::<Result<Vec<_>>>()?;
         let mut lines = vec![
             format!("name = \"novacron-{}\"", self.uid),
             format!("uuid = \"{}\"", self.uid),
@@ -91,7 +92,7 @@ impl DomainConfig {
             format!("memory = {}", self.memory_mib),
             format!("maxmem = {}", self.max_memory_mib),
             format!("kernel = {}", quote(&self.kernel.to_string_lossy())?),
-            format!("disk = {}", list(disks)?),
+            format!("disk = {}", list(disks.into_iter())?),
             format!("vif = {}", list(self.nics.iter().map(Nic::spec))?),
         ];
         if self.is_capped {
@@ -155,6 +156,13 @@ mod tests {
         let expected = r#"cmdline = "a\\\"; disk = [\"/dev/sda\"] # console=hvc0 -- b""#;
         assert_eq!(text.lines().last(), Some(expected));
         assert!(config("a\ndisk = []").render().is_err());
+    }
+
+    #[test]
+    fn a_disk_file_with_a_space_in_its_path_is_refused() {
+        let disks = vec![Disk::read_only_file(Path::new("/pool 2/disk"))];
+        let error = DomainConfig { disks, ..config("") }.render().unwrap_err();
+        assert!(error.message.contains("contains a space"), "{error}");
     }
 
     #[test]

@@ -44,7 +44,15 @@ impl Disk {
     }
 
     /// The disk in the syntax of xl-disk-configuration(5), where `target` extends to the end.
-    pub fn spec(&self, letter: char) -> String {
+    pub fn spec(&self, letter: char) -> Result<String> {
+        let path = self.path.to_string_lossy();
+        // QEMU reads the path only up to the first space, and would open another file.
+        if self.is_file && path.contains(char::is_whitespace) {
+            return Err(Error::unsupported(format!(
+                "Xen cannot open disk \"{path}\", because its path contains a space"
+            ))
+            .hint("use a data directory and pools without spaces in their paths"));
+        }
         let format = if self.format == DiskFormat::Qcow2 { "qcow2" } else { "raw" };
         let access = match (self.read_only, self.is_file) {
             (false, _) => "rw",
@@ -53,10 +61,9 @@ impl Disk {
             (true, false) => "ro",
         };
         let backend = if self.is_file { "qdisk" } else { "phy" };
-        let path = self.path.display();
-        format!(
+        Ok(format!(
             "vdev=xvd{letter},format={format},access={access},backendtype={backend},target={path}"
-        )
+        ))
     }
 }
 
