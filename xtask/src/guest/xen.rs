@@ -1,6 +1,6 @@
 //! What the nested test host needs to run Xen: a directory with the hypervisor (`xen`), its tools
-//! (`tools.tar`), and a small guest, both as a bundle (`guest.tar`) and unpacked (`guest`). Dom0
-//! boots the guest's kernel too.
+//! (`tools.tar`), and a small guest as a bundle (`guest.tar`), unpacked (`guest`), and on a disk for
+//! GRUB (`guest.raw`). Dom0 boots the guest's kernel too.
 
 use std::fs;
 use std::path::Path;
@@ -18,11 +18,13 @@ const OTHER_PACKAGES: [&str; 4] =
     ["xen-hypervisor-4.17-amd64", "xen-utils-common", "xenstore-utils", "grub-xen-host"];
 const MODULES: [&str; 2] = ["block/xen-blkfront.ko", "net/xen-netfront.ko"];
 
+/// These parameters skip the steps of a boot that are slowest under emulation.
+const CMDLINE: &str = "quiet mitigations=off cryptomgr.notests rodata=off init_on_alloc=0";
+
 const MANIFEST: &str = r#"format = 1
 os = "Xen test guest (Debian kernel, busybox)"
 kernel = "vmlinux"
 initrd = "initrd"
-cmdline = "quiet mitigations=off"
 "#;
 
 /// A change to any of these files rebuilds the directory.
@@ -72,10 +74,25 @@ fn build_guest(work: &Path, out: &Path) -> Result<()> {
 
     let guest = out.join("guest");
     fs::create_dir(&guest)?;
-    fs::write(guest.join("image.toml"), MANIFEST)?;
+    fs::write(guest.join("image.toml"), format!("{MANIFEST}cmdline = \"{CMDLINE}\"\n"))?;
+    fs::write(guest.join("cmdline"), CMDLINE)?;
     fs::write(guest.join("initrd"), initrd.finish())?;
     decompress_kernel(&kernel.join("vmlinuz"), &guest)?;
-    archive(&guest, &["image.toml", "vmlinux", "initrd"], &out.join("guest.tar"))
+    archive(&guest, &["image.toml", "vmlinux", "initrd"], &out.join("guest.tar"))?;
+    build_disk(&kernel.join("vmlinuz"), &guest.join("initrd"), work, &out.join("guest.raw"))
+}
+
+/// The disk has no partition table, so the guest can count its boots in the first sector.
+fn build_disk(kernel: &Path, initrd: &Path, work: &Path, out: &Path) -> Result<()> {
+    let (root, boot) = (work.join("disk"), work.join("disk/boot"));
+    fs::create_dir_all(boot.join("grub"))?;
+    fs::copy(kernel, boot.join("vmlinuz"))?;
+    fs::copy(initrd, boot.join("initrd"))?;
+    let script = format!("insmod xzio\nlinux /boot/vmlinuz {CMDLINE}\ninitrd /boot/initrd\nboot\n");
+    fs::write(boot.join("grub/grub.cfg"), script)?;
+    run::run(
+        Command::new("/sbin/mke2fs").args(["-q", "-t", "ext4", "-d"]).arg(root).arg(out).arg("32M"),
+    )
 }
 
 /// Writes `vmlinux`. Under emulation, Xen needs half a minute to decompress a kernel itself. The

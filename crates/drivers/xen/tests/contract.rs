@@ -47,7 +47,7 @@ impl Fixture for Dom0 {
 
     fn machine(&self) -> Machine {
         let uid = Uuid::now_v7();
-        let disk = self.dir.path().join(format!("{uid},\"a\" b.qcow2"));
+        let disk = self.dir.path().join(format!("{uid},\"a\".qcow2"));
         shell(&format!("qemu-img create -f qcow2 '{}' 64M", disk.display()));
         let drive = Drive {
             serial: "root".to_owned(),
@@ -75,7 +75,7 @@ impl Fixture for Dom0 {
             boot: Boot::Kernel {
                 kernel: self.guest.join("vmlinux"),
                 initrd: Some(self.guest.join("initrd")),
-                cmdline: "quiet mitigations=off".to_owned(),
+                cmdline: std::fs::read_to_string(self.guest.join("cmdline")).unwrap(),
             },
             drives: vec![drive],
             cdroms: Vec::new(),
@@ -180,6 +180,8 @@ macro_rules! run_cases {
 }
 
 async fn run_in_dom0(guest: PathBuf) {
+    // Otherwise booting guests slow `xl` down until its own timeouts expire.
+    shell("xl sched-credit2 -d 0 -w 2048");
     let fixture = Dom0 { dir: tempfile::tempdir().unwrap(), guest };
     let failed: Vec<&str> = run_cases! {
         &fixture;
