@@ -22,6 +22,16 @@ test('a load balancer is created from the form, and says that it has no target',
   await page.getByText(/backend "default" has no healthy target/i).waitFor()
 })
 
+test('the page follows the health of a target, and shows the live traffic', async () => {
+  await server.image(page)
+  await server.cli('launch', 'tiny', 'web', '--no-ssh-key', '--label', 'tier=web')
+  const target = page.locator('tr[data-name="default/web"]')
+  await target.getByText(/^healthy$/i).waitFor()
+  await page.getByText('0 open connections').waitFor()
+  await server.cli('stop', 'web')
+  await target.getByText('the VM is stopped').waitFor()
+})
+
 test('a source is blocked and unblocked, and an invalid one is reported at its field', async () => {
   server.expectedErrors = [/422/]
   await page.getByRole('button', { name: 'Block a source' }).click()

@@ -1,9 +1,14 @@
-//! Load balancers: target selection, draining, port conflicts and refused changes.
+//! Load balancers: target selection, draining, port conflicts, refused changes and alerts.
 
 use novacron_control::Resource;
-use novacron_model::network::balancer::target::{Membership, TargetMode};
+use novacron_control::compute::vm;
+use novacron_control::monitoring::built_in::{self, Check};
+use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE};
+use novacron_model::compute::vm::{MigrationSide, SideState};
+use novacron_model::network::balancer::target::{Membership, Target, TargetMode};
 use novacron_model::network::balancer::{PROXY, TargetState};
-use novacron_model::{AddressPool, Error, FloatingIp, LoadBalancer, Project, Vm};
+use novacron_model::request::MigrateRequest;
+use novacron_model::{AddressPool, Bytes, Error, FloatingIp, LoadBalancer, Project, Seconds, Vm};
 use novacron_store::object;
 use serde_json::{Value, json};
 
@@ -16,10 +21,10 @@ fn spec(port: u16) -> Value {
     })
 }
 
-fn set_tier(world: &mut World, name: &str, tier: &str) {
-    let old = world.get::<Vm>(name);
+fn set_label(world: &mut World, label: &str, value: &str) {
+    let old = world.get::<Vm>("web");
     let mut new = old.clone();
-    new.meta.labels.insert("tier".to_owned(), tier.to_owned());
+    new.meta.labels.insert(label.to_owned(), value.to_owned());
     world.submit(|request| Vm::update(request, &old, new)).unwrap();
 }
 
@@ -29,7 +34,7 @@ fn shop() -> World {
     world.create::<Vm>("web", json!({"run": "running"})).unwrap();
     world.create::<LoadBalancer>("shop", spec(8080)).unwrap();
     world.run_event_driven();
-    set_tier(&mut world, "web", "web");
+    set_label(&mut world, "tier", "web");
     world.run_event_driven();
     world
 }
@@ -53,6 +58,78 @@ fn is_serving(world: &World) -> Option<bool> {
     let key = world.key::<Vm>("web");
     let membership = object::section::<Membership>(&world.snapshot(), &key, "balancers/shop");
     membership.unwrap().map(|membership| membership.serving)
+}
+
+fn target(world: &World) -> Target {
+    world.get::<LoadBalancer>("shop").status.selection.unwrap().targets.remove(0)
+}
+
+/// The alert rules of load balancers that have a finding in the cluster state.
+fn alerts(world: &World) -> Vec<&'static str> {
+    let (state, now) = (world.snapshot(), world.now);
+    let rules = built_in::ALL.iter().filter(|rule| {
+        rule.name.starts_with("lb-")
+            && matches!(rule.check, Check::State(check) if !check(&state, now).is_empty())
+    });
+    rules.map(|rule| rule.name).collect()
+}
+
+#[test]
+fn a_label_sets_the_weight_of_a_target_within_its_range() {
+    let mut world = shop();
+    for (label, weight) in [("3", 3), ("0", 1), ("1000", 256), ("heavy", 1)] {
+        set_label(&mut world, "lb-weight", label);
+        world.run_control_loop();
+        assert_eq!(target(&world).weight, weight, "{label}");
+    }
+}
+
+#[test]
+fn a_migrating_vm_is_out_of_service_during_its_switch_over() {
+    let mut world = shop();
+    world.add_node("n2", 8, Bytes::gib(16));
+    // Without a guest on the source, there is no switch-over to wait for.
+    let mut runtime = world.get::<Vm>("web").status.runtime.unwrap();
+    runtime.handle = Some(json!({}));
+    world.report(&world.key::<Vm>("web"), "runtime", &runtime);
+    let body = MigrateRequest::default();
+    world.vm_action("web", |request, web| vm::migrate(request, web, &body)).unwrap();
+    world.run_planners();
+    for (state, mode) in
+        [(SideState::Ready, TargetMode::Migrating), (SideState::Done, TargetMode::Switching)]
+    {
+        let task = world.get::<Vm>("web").status.migration.unwrap().task;
+        let side = MigrationSide { task, state, error: None, passage: None, pace: None };
+        for section in [DEPARTURE, ARRIVAL] {
+            world.report(&world.key::<Vm>("web"), section, &side);
+        }
+        world.run_control_loop();
+        assert_eq!(target(&world).mode, mode);
+    }
+    world.run_event_driven();
+    assert_eq!(target(&world).mode, TargetMode::Active);
+}
+
+#[test]
+fn alerts_follow_the_targets_and_the_certificates() {
+    let mut world = shop();
+    report(&mut world, false, None);
+    assert_eq!(alerts(&world), [""; 0]);
+    let healthy = world.get::<LoadBalancer>("shop").status.proxy.unwrap();
+    let in_days = |days: u64| json!(world.now.plus(Seconds(days * 86_400)));
+    let cases: [(&str, Value, &[&str]); 4] = [
+        ("certificate_expiry", in_days(15), &[]),
+        ("certificate_expiry", in_days(13), &["lb-certificate-expiry"]),
+        ("acme_error", json!("the order has failed"), &["lb-degraded"]),
+        ("targets", json!([]), &["lb-unavailable"]),
+    ];
+    for (field, value, expected) in cases {
+        let mut report = json!(healthy);
+        report[field] = value;
+        world.report(&world.key::<LoadBalancer>("shop"), PROXY, &report);
+        world.run_control_loop();
+        assert_eq!(alerts(&world), expected, "{field}");
+    }
 }
 
 #[test]
@@ -81,7 +158,7 @@ fn a_vm_does_not_wait_for_a_proxy_that_has_never_started() {
 #[test]
 fn a_relabelled_vm_is_drained_and_then_removed() {
     let mut world = shop();
-    set_tier(&mut world, "web", "db");
+    set_label(&mut world, "tier", "db");
     world.run_control_loop();
     let targets =
         |world: &World| world.get::<LoadBalancer>("shop").status.selection.unwrap().targets;

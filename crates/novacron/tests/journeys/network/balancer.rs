@@ -4,6 +4,7 @@ mod certificates;
 mod client;
 mod failures;
 mod lifecycle;
+mod monitoring;
 mod networks;
 
 use serde_json::Value;
