@@ -27,6 +27,7 @@ mod foreign;
 mod iso;
 mod local_file;
 mod lock;
+mod ova;
 mod ovf;
 pub mod pack;
 mod receive;

@@ -24,6 +24,15 @@ pub fn own_options((path, format): (&Path, DiskFormat)) -> String {
     file_options(path, format.as_str())
 }
 
+/// Like [`file_options`], for these bytes of the file. Their number is a multiple of 512.
+pub fn range_options(path: &Path, range: &std::ops::Range<u64>, driver: &str) -> String {
+    let (offset, size, path) = (range.start, range.end - range.start, doubled_commas(path));
+    format!(
+        "driver={driver},file.driver=raw,file.offset={offset},file.size={size},\
+         file.file.driver=file,file.file.filename={path}"
+    )
+}
+
 /// The options for one file in the format that QEMU calls `driver`.
 pub fn file_options(path: &Path, driver: &str) -> String {
     format!("driver={driver},file.driver=file,file.filename={}", doubled_commas(path))

@@ -64,7 +64,7 @@ pub enum Format {
 }
 
 impl Format {
-    fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Qcow2 => "qcow2",
             Self::Raw => "raw",
@@ -176,14 +176,28 @@ impl QemuImg {
         size: Bytes,
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<()> {
-        let limits = Limits { output: max_file_size(size), time: time_for(size.0) };
         let mut options = layers::file_options(from.0, from.1.as_str());
         if from.1 == Format::Vhd {
             // For some producers QEMU derives the size from the CHS geometry, which loses the end.
             options.push_str(",force_size_calc=current_size");
         }
-        let args = ["convert", "-p", "-O", to.1.as_str(), "--image-opts", &options].map(OsStr::new);
-        let args = [args.as_slice(), &[to.0.as_os_str()]].concat();
+        self.convert_options((&options, from.1), to, size, progress).await
+    }
+
+    /// Like [`Self::convert`], for a source that QEMU opens with these options.
+    pub async fn convert_options(
+        &self,
+        from: (&str, Format),
+        to: (&Path, Format),
+        size: Bytes,
+        progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<()> {
+        let limits = Limits { output: max_file_size(size), time: time_for(size.0) };
+        let args = ["convert", "-p", "-O", to.1.as_str(), "--image-opts", from.0].map(OsStr::new);
+        // Unordered writes overlap with the decompression of a VMDK stream.
+        let unordered = [OsStr::new("-W")];
+        let unordered = if from.1 == Format::Vmdk { &unordered[..] } else { &[] };
+        let args = [&args[..1], unordered, &args[1..], &[to.0.as_os_str()]].concat();
         let result = self.run(&args, limits, progress).await?;
         if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(to.0));

@@ -14,15 +14,16 @@ use super::bundle::{self, Bundle, PackedDisk};
 use super::compression::decompress;
 use super::detect::{self, Detected};
 use super::file_set::{self, FileSet};
+use super::ova::{self, Ova};
 use super::ovf::{DiskSource, Ovf};
 use super::record::{self, Disk, Record};
 use super::writeback::BackgroundWriteback;
 use super::{
     CD, CONTAINER, Importer, Progress, ReceivedSource, SOURCE, Staging, UNPACKED, WORK, archive,
-    checksum, extents, extract, report, step,
+    checksum, extents, extract, report, step, vmdk,
 };
-use crate::io_error;
 use crate::qemu_img::{Check, Format};
+use crate::{io_error, layers};
 
 /// The directories and input files of one build.
 struct Build<'a> {
@@ -51,14 +52,50 @@ impl Importer {
         let sum = unknown.then(|| checksum::begin(&source, received.size)).transpose()?;
         let files = FileSet::downloaded(staging);
         let mut build = Build { work: &work.path, unpacked: &unpacked.path, files, progress };
-        let main = self.unpack(&source, &mut build).await?;
-        record.unconverted = self.make_content(&main, &build, &mut record).await? && main == source;
+        if let Some(ova) = ova::find_disks(&source) {
+            self.convert_ova(&source, &ova, &build, &mut record).await?;
+            record.unconverted = false;
+        } else {
+            let main = self.unpack(&source, &mut build).await?;
+            let is_kept = self.make_content(&main, &build, &mut record).await?;
+            record.unconverted = is_kept && main == source;
+        }
         // A kept source can be hashed at any time; a discarded one must be hashed now.
         if let Some(sum) = sum.filter(|_| !record.unconverted) {
             record.sha256 = sum.end().await?;
         }
         record.write(&work.path)?;
         self.pool.publish_image(image, &work.path).await
+    }
+
+    /// Converts the disks of an OVA where they are stored in the archive.
+    async fn convert_ova(
+        &self,
+        archive: &Path,
+        ova: &Ova,
+        build: &Build<'_>,
+        record: &mut Record,
+    ) -> Result<()> {
+        let file = std::fs::File::open(archive).map_err(io_error::at(archive, "read"))?;
+        let (mut machine, mut disks) = (ova.ovf.machine()?, Vec::new());
+        for (declared, range) in machine.disks.iter_mut().zip(&ova.disks) {
+            let size = vmdk::check_range(&file, range)?;
+            self.check_virtual_size(size)?;
+            let to = build.work.join(record::disk_file(Some(&declared.name), DiskFormat::Qcow2));
+            let _beside = BackgroundWriteback::begin(&to);
+            let options = layers::range_options(archive, range, Format::Vmdk.as_str());
+            let mut percent = |done| report(build.progress, steps::CONVERT, done, 100);
+            percent(0);
+            let (from, to) = ((options.as_str(), Format::Vmdk), (to.as_path(), Format::Qcow2));
+            self.qemu_img.convert_options(from, to, size, &mut percent).await?;
+            declared.size = size;
+            disks.push(Disk { format: DiskFormat::Qcow2, size, unconverted: false });
+        }
+        record.set_format(Detected::Ovf.format());
+        record.set_disks(&disks);
+        let machine = Some(machine);
+        record.set_bundle(Bundle { os: String::new(), kernel: None, disks: Vec::new(), machine });
+        Ok(())
     }
 
     /// Removes compression, unpacks an archive that is not a bundle, and returns the main file.

@@ -9,6 +9,7 @@
 //! ```
 
 use std::fs::File;
+use std::ops::Range;
 
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
@@ -34,15 +35,39 @@ const CONVERT_HINT: &str = "make a standalone image: qemu-img convert -f vmdk -O
 /// Returns the virtual size. Rejects disks that reference other files or are inconsistent. `length`
 /// is the file size.
 pub fn check(file: &File, length: u64) -> Result<Bytes> {
+    check_range(file, &(0..length))
+}
+
+/// Like [`check`], for a disk that is stored in these bytes of an archive.
+pub fn check_range(file: &File, range: &Range<u64>) -> Result<Bytes> {
+    let (file, length) = (Input { file, start: range.start }, range.end - range.start);
     let header = Header::read(file, 0)?;
     header.check_descriptor_place(length)?;
-    let size = check_extent(file, length)?;
+    let size = check_sparse(file, length)?;
     check_descriptor(file, &header)?;
     Ok(size)
 }
 
 /// Validates the header and tables of a sparse extent, and returns its capacity.
 pub fn check_extent(file: &File, length: u64) -> Result<Bytes> {
+    check_sparse(Input { file, start: 0 }, length)
+}
+
+/// The part of a file in which a disk starts.
+#[derive(Clone, Copy)]
+struct Input<'a> {
+    file: &'a File,
+    start: u64,
+}
+
+impl Input<'_> {
+    fn read(self, bytes: &mut [u8], at: u64) -> Result<()> {
+        let read = read_at(self.file, bytes, self.start + at);
+        read.map(drop).map_err(|error| io_error::unreadable(&error))
+    }
+}
+
+fn check_sparse(file: Input<'_>, length: u64) -> Result<Bytes> {
     let header = Header::read(file, 0)?;
     // With a zero capacity, QEMU would open the files that an embedded descriptor names.
     header.check(length)?;
@@ -75,9 +100,9 @@ const SPARE_DIRECTORY: u32 = 1 << 1;
 const DEFLATE: u16 = 1;
 
 impl Header {
-    fn read(file: &File, at: u64) -> Result<Self> {
+    fn read(file: Input<'_>, at: u64) -> Result<Self> {
         let mut bytes = [0; 79];
-        read_at(file, &mut bytes, at).map_err(|error| io_error::unreadable(&error))?;
+        file.read(&mut bytes, at)?;
         if bytes[..4] != MAGIC {
             return Err(damaged_header(if at == 0 {
                 "it is not sparse"
@@ -154,11 +179,11 @@ impl Header {
 }
 
 /// Reads the footer of a stream, which overrides the header at its start.
-fn footer(file: &File, length: u64) -> Result<Header> {
+fn footer(file: Input<'_>, length: u64) -> Result<Header> {
     let at = length.checked_sub(FOOTER).filter(|_| length.is_multiple_of(SECTOR));
     let at = at.ok_or_else(|| damaged_header("it is truncated"))?;
     let mut marker = [0; 16];
-    read_at(file, &mut marker, at).map_err(|error| io_error::unreadable(&error))?;
+    file.read(&mut marker, at)?;
     if marker[8..12] != [0; 4] || marker[12..] != FOOTER_MARKER.to_le_bytes() {
         return Err(damaged_header("its footer is missing; it may be truncated"));
     }
@@ -170,14 +195,14 @@ fn footer(file: &File, length: u64) -> Result<Header> {
 }
 
 /// Validates the embedded descriptor, which lists the disk's extents.
-fn check_descriptor(file: &File, header: &Header) -> Result<()> {
+fn check_descriptor(file: Input<'_>, header: &Header) -> Result<()> {
     let declared_size = header.descriptor_size * SECTOR;
     let mut bytes = vec![
         0;
         usize::try_from(declared_size.max(DESCRIPTOR))
             .map_err(|_| damaged_header("too large"))?
     ];
-    read_at(file, &mut bytes, SECTOR).map_err(|error| io_error::unreadable(&error))?;
+    file.read(&mut bytes, SECTOR)?;
     // Search the whole descriptor, as QEMU does; it does not parse lines for this key.
     let lower = bytes.to_ascii_lowercase();
     if lower.windows(PARENT.len()).any(|window| window == PARENT) {

@@ -191,3 +191,23 @@ async fn an_ova_becomes_a_vm_with_all_its_disks() {
     let disks: Vec<_> = machine.disks.iter().map(|disk| (disk.name.as_str(), disk.size)).collect();
     assert_eq!(disks, [("root", Bytes::mib(3)), ("disk1", Bytes::mib(2))]);
 }
+
+#[tokio::test]
+async fn the_disks_of_a_plain_ova_are_checked_and_converted_in_place() {
+    let fixture = fixture().await;
+    let ovf = OVF.replace("My VM.vmdk.gz", "os.vmdk");
+    let ovf = ovf.replace(r#"ovf:diskId="data""#, r#"ovf:diskId="data" ovf:fileRef="f""#);
+    let mut stream = made(fixture.dir.path(), "vmdk", "subformat=streamOptimized");
+    let ova = |disk: &[u8]| {
+        tar(&[("vm.ovf", FILE, ovf.as_bytes()), ("vm.mf", FILE, b"x"), ("os.vmdk", FILE, disk)])
+    };
+    let files = import(&fixture, ova(&stream)).await;
+    assert_eq!((files.kind, files.format), (ImageKind::Bundle, Some(ImageFormat::Ova)));
+    assert!(content(&fixture, &files) == disk());
+    let sizes: Vec<_> = files.machine.unwrap().disks.iter().map(|disk| disk.size).collect();
+    assert_eq!(sizes, [Bytes::mib(3); 2]);
+
+    let parent = b"parentFileNameHint=\"other.vmdk\"\n";
+    stream[2048..2048 + parent.len()].copy_from_slice(parent);
+    assert_refused(&crate::tool::fixture().await, ova(&stream), "names a parent disk").await;
+}
