@@ -20,15 +20,23 @@ _start:
         movw    $0x7c00, %sp
         sti
         movb    %dl, drive
+# Each request reads eight records, which keeps a boot short on slow storage.
 find_end:
-        addl    $8, sector
         movb    $0x42, %ah
+        movw    $64, %cx
         call    transfer
-        cmpl    $MARK, record
+        movw    $record, %di
+check:
+        cmpl    $MARK, (%di)
         jne     booted
         movl    sector, %eax
-        cmpl    %eax, record + 4
-        je      find_end
+        cmpl    %eax, 4(%di)
+        jne     booted
+        addl    $8, sector
+        addw    $4096, %di
+        cmpw    $record + 8 * 4096, %di
+        jne     check
+        jmp     find_end
 booted:
         movb    $'\n', %al
         call    print
@@ -41,6 +49,7 @@ write:
         movl    sector, %eax
         movl    %eax, record + 4
         movb    $0x43, %ah
+        movw    $1, %cx
         call    transfer
         movl    sector, %ebx
         movw    $8, %cx
@@ -74,11 +83,11 @@ print:
         outb    %al, %dx
         ret
 
-# Reads or writes one sector, as selected by %ah, and retries until it succeeds.
+# Reads or writes %cx sectors, as selected by %ah, and retries until it succeeds.
 transfer:
         xorb    %al, %al
         pushw   %ax
-        movw    $1, sectors
+        movw    %cx, sectors
         movb    drive, %dl
         movw    $packet, %si
         int     $0x13
@@ -93,7 +102,7 @@ packet: .byte   16, 0
 sectors:
         .word   1
         .word   record, 0
-sector: .long   0, 0
+sector: .long   8, 0
 
 # The timer ticks of 55 ms between two writes. A test may change it.
         .org    508
