@@ -39,8 +39,10 @@ fn ran_on_test_host(name: &str) -> bool {
     let mut config = TestHostConfig::new(guest("hostkernel"), RootFs::Outer);
     config.modules.extend(["virtio_blk", "crc32c_generic", "dm_thin_pool"].map(String::from));
     let drive = format!("file={},format=raw,if=virtio,cache=unsafe", disk.display());
-    config.qemu_args = vec!["-drive".to_owned(), drive];
-    config.timeout *= 2;
+    // The host's clock counts instructions. Otherwise, on a busy machine, the periodic work of the
+    // daemon and the guest would take all of the emulated CPU.
+    config.qemu_args = ["-drive", &drive, "-icount", "shift=1"].map(String::from).into();
+    config.timeout *= 3;
     let mut script = SET_UP.to_owned();
     let is_passed_on = |name: &str| name.starts_with("NOVACRON_") || name.contains("_BIN_EXE_");
     for (name, value) in std::env::vars().filter(|(name, _)| is_passed_on(name)) {
