@@ -60,6 +60,8 @@ pub fn run(user: u32, trim: fn()) -> io::Result<()> {
     }
     // SAFETY: the call takes only integers.
     check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) })?;
+    // Without a dispatcher, each of `h2`'s spans is prepared for the `log` crate.
+    tracing::dispatcher::set_global_default(tracing::Dispatch::none()).map_err(io::Error::other)?;
     // SAFETY: nothing else in this process uses standard input.
     crate::serve(unsafe { UnixListener::from_raw_fd(libc::STDIN_FILENO) }, trim)
 }

@@ -5,7 +5,9 @@ use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -142,16 +144,32 @@ async fn find_space(server: &Server, descriptors: usize, full_since: &mut Option
     true
 }
 
-/// The task of a connection. Its large futures are boxed, so that an idle connection stays small.
-async fn serve(registration: Registration, socket: TcpStream) {
-    let mut parked = Box::pin(start(&registration.0, socket)).await.ok().flatten();
-    while let Some(client) = &parked {
-        if poll_fn(|context| client.inner.socket().poll_read_ready(context)).await.is_err() {
-            return;
+/// The task of a connection. An idle HTTP/1 connection keeps only this future, which would be
+/// twice as large as an `async fn`.
+fn serve(registration: Registration, socket: TcpStream) -> impl Future<Output = ()> {
+    let connection = registration.0.clone();
+    let mut active: Option<Pin<Box<dyn Future<Output = Option<Client>>>>> =
+        Some(Box::pin(async move { start(&connection, socket).await.ok().flatten() }));
+    let mut parked: Option<Client> = None;
+    poll_fn(move |context| {
+        // The connection stays listed for as long as this closure exists.
+        let _ = &registration;
+        loop {
+            if let Some(future) = &mut active {
+                parked = ready!(future.as_mut().poll(context));
+                active = None;
+            }
+            let Some(client) = &parked else { return Poll::Ready(()) };
+            if client.unread.is_empty()
+                && ready!(client.inner.socket().poll_read_ready(context)).is_err()
+            {
+                return Poll::Ready(());
+            }
+            if let Some(client) = parked.take() {
+                active = Some(Box::pin(http::serve_http1(client, false)));
+            }
         }
-        let Some(client) = parked.take() else { return };
-        parked = Box::pin(http::serve_http1(client)).await;
-    }
+    })
 }
 
 /// Serves a connection until it ends, or returns it as an idle HTTP/1 connection.
@@ -189,7 +207,7 @@ async fn start(connection: &Rc<Connection>, mut socket: TcpStream) -> io::Result
         Box::pin(http::serve_http2(client)).await;
         return Ok(None);
     }
-    Ok(Box::pin(http::serve_http1(client)).await)
+    Ok(Box::pin(http::serve_http1(client, true)).await)
 }
 
 /// Reads the PROXY protocol header of a trusted proxy, and admits the client that it names.

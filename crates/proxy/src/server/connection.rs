@@ -109,8 +109,12 @@ impl Connection {
         self.requests.get() == 0 && !self.transfer.write_blocked.get()
     }
 
+    pub fn is_between_requests(&self) -> bool {
+        self.phase.get() == Phase::Http && self.is_idle()
+    }
+
     pub fn should_park(&self) -> bool {
-        self.phase.get() == Phase::Http && self.quiet.get() >= PARK_AFTER && self.is_idle()
+        self.is_between_requests() && self.quiet.get() >= PARK_AFTER
     }
 
     /// Counts a request that the client has cancelled, and closes a connection with too many.

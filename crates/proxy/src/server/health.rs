@@ -112,7 +112,7 @@ async fn request(config: &config::Backend, stream: TcpStream) -> io::Result<Stat
         let builder = builder.uri(path).header(HOST, host).header(CONNECTION, "close");
         let request = builder.body(RequestBody::empty()).map_err(io::Error::other)?;
         let mut connection = Http1::handshake(stream).await?;
-        connection.send(request).await.map_err(|error| no_response(error.into_error()))?
+        connection.send(Box::new(request)).await.map_err(|error| no_response(error.into_error()))?
     };
     Ok(response.status())
 }

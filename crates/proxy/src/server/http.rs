@@ -1,5 +1,6 @@
 //! Serves HTTP/1 and HTTP/2 connections. `hyper` parses and frames all messages.
 
+mod batch;
 pub(super) mod body;
 mod exchange;
 mod forward;
@@ -11,7 +12,7 @@ use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
@@ -27,6 +28,7 @@ use super::limits::Violation;
 use super::stream::{Client, Rewind, Transport};
 use super::target::Lease;
 use super::tunnel;
+use batch::Batched;
 use body::ResponseBody;
 
 /// The largest request or response head, in bytes.
@@ -45,6 +47,8 @@ struct Session {
     forwarded_for: HeaderValue,
     /// A request's body was not read to its end, so the parser cannot be replaced.
     is_mid_body: Cell<bool>,
+    /// Request bodies that are still being read. One may outlast its response.
+    open_bodies: Cell<u32>,
     /// The target's side of a connection that has switched protocols.
     upgraded: RefCell<Option<(Rewind<TcpStream>, Lease)>>,
 }
@@ -62,6 +66,7 @@ impl Service {
             is_secure: matches!(stream.transport, Transport::Tls(_)),
             forwarded_for: HeaderValue::try_from(address).ok()?,
             is_mid_body: Cell::new(false),
+            open_bodies: Cell::new(0),
             upgraded: RefCell::default(),
         })))
     }
@@ -70,10 +75,10 @@ impl Service {
 impl hyper::service::Service<Request<Incoming>> for Service {
     type Response = Response<ResponseBody>;
     type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>>>>;
+    type Future = forward::ResponseFuture;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        Box::pin(forward::handle(exchange::Exchange::begin(self.0.clone()), request))
+        forward::handle(exchange::Exchange::begin(self.0.clone()), request)
     }
 }
 
@@ -83,7 +88,8 @@ struct LocalExecutor;
 
 impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
     fn execute(&self, future: F) {
-        tokio::task::spawn_local(future);
+        // Spawning copies its argument several times.
+        tokio::task::spawn_local(Box::pin(future));
     }
 }
 
@@ -92,26 +98,35 @@ fn register_waker(connection: &Connection, context: &Context<'_>) {
     connection.waker.borrow_mut().get_or_insert_with(|| context.waker().clone());
 }
 
-/// Serves requests until the connection ends, or returns it without its buffers once it is idle.
-pub(super) async fn serve_http1(mut client: Client) -> Option<Client> {
+/// Serves requests until the connection ends, or returns it without its buffers once it has been
+/// idle for a while. A connection that `is_new` does not wait, because many are never used again.
+pub(super) async fn serve_http1(mut client: Client, is_new: bool) -> Option<Client> {
     let service = Service::new(&client)?;
     let (session, connection) = (service.0.clone(), client.inner.connection.clone());
     client.inner.is_http1 = true;
+    // TLS may hold the next request, while its socket has nothing to read.
+    let parks_at_once = is_new && !session.is_secure;
     let mut builder = http1::Builder::new();
     builder.max_buf_size(HEAD_MAX as usize).writev(false).half_close(true);
-    let mut served = builder.serve_connection(TokioIo::new(client), service);
+    let mut served = builder.serve_connection(TokioIo::new(Batched::new(client)), service);
+    let should_park = || {
+        (connection.should_park() || parks_at_once && connection.is_between_requests())
+            && !session.is_mid_body.get()
+            && session.open_bodies.get() == 0
+    };
     let ended = poll_fn(|context| {
         register_waker(&connection, context);
         match served.poll_without_shutdown(context) {
-            Poll::Pending if connection.should_park() && !session.is_mid_body.get() => {
-                Poll::Ready(None)
-            }
+            Poll::Pending if should_park() => Poll::Ready(None),
             result => result.map(Some),
         }
     })
     .await;
+    if matches!(&ended, Some(Err(error)) if error.is_parse()) {
+        connection.strike(Violation::Malformed);
+    }
     let http1::Parts { io, read_buf, .. } = served.into_parts();
-    let mut client = io.into_inner();
+    let mut client = io.into_inner().into_inner().await?;
     if !read_buf.is_empty() {
         client.unread = [read_buf, client.unread].concat().into();
     }
@@ -127,7 +142,6 @@ pub(super) async fn serve_http1(mut client: Client) -> Option<Client> {
             let _ = Box::pin(tunnel::relay(client, target, &mut 0)).await;
             return None;
         }
-        (Some(Err(error)), _) if error.is_parse() => connection.strike(Violation::Malformed),
         _ => {}
     }
     linger(client, session.is_mid_body.get()).await;
@@ -155,7 +169,7 @@ pub(super) async fn serve_http2(client: Client) {
     builder.initial_stream_window_size(HTTP2_STREAM_WINDOW);
     builder.initial_connection_window_size(HTTP2_CONNECTION_WINDOW);
     builder.max_send_buf_size(HEAD_MAX as usize);
-    let mut served = pin!(builder.serve_connection(TokioIo::new(client), service));
+    let mut served = pin!(builder.serve_connection(TokioIo::new(Batched::new(client)), service));
     let mut is_closing = false;
     let result = poll_fn(|context| {
         if connection.server.retired.get() && !std::mem::replace(&mut is_closing, true) {

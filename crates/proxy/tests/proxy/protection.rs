@@ -132,6 +132,24 @@ async fn raw_http2(proxy: &Proxy) -> TcpStream {
 }
 
 #[tokio::test]
+async fn a_body_that_outlasts_its_response_is_not_read_as_a_request() {
+    let target = Target::start("a").await;
+    let http2 = |config: &mut Value| config["backends"][0]["protocol"] = json!("http2");
+    let proxy = Proxy::start("http", &[target.address], http2).await;
+    let body = "GET /smuggled HTTP/1.1\r\nhost: a\r\n\r\n";
+    let head = format!("POST /early HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", body.len());
+    let mut stream = connect(proxy.address).await;
+    stream.write_all(head.as_bytes()).await.unwrap();
+    read_until(&mut stream, "early\n").await;
+    // An idle connection has replaced its parser by then.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let rest = format!("{body}GET /next HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    stream.write_all(rest.as_bytes()).await.unwrap();
+    let responses = read_to_end(&mut stream).await;
+    assert!(responses.contains("/next") && !responses.contains("/smuggled"), "{responses}");
+}
+
+#[tokio::test]
 async fn rapid_resets_end_the_connection_whether_sent_at_once_or_in_batches() {
     for batch in [1, 50] {
         let (mut proxy, _) = protected(&json!({})).await;

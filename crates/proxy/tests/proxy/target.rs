@@ -74,6 +74,10 @@ impl Target {
             }
             "/hold" => self.release.acquire().await.unwrap().forget(),
             "/big" => return Ok(Response::new(Full::from(vec![b'x'; BIG_BYTES]).boxed())),
+            "/early" => {
+                tokio::spawn(request.into_body().collect());
+                return Ok(Response::new(Full::from("early\n").boxed()));
+            }
             "/cookies" => {
                 response = response.header("set-cookie", "a=1").header("set-cookie", "b=2");
             }

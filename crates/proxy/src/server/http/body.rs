@@ -56,6 +56,7 @@ impl RequestBody {
 
     pub(super) fn new(body: Incoming, session: &Rc<Session>, is_unpaced: bool) -> Self {
         Self((!body.is_end_stream()).then(|| {
+            session.open_bodies.set(session.open_bodies.get() + 1);
             let (session, state) = (session.clone(), Rc::new(Cell::new(Upload::Quiet)));
             Box::new(Streamed {
                 body,
@@ -104,6 +105,7 @@ impl Body for RequestBody {
 impl Drop for Streamed {
     fn drop(&mut self) {
         set_counted(&mut self.is_waiting, &self.session.connection.transfer.waiting_bodies, false);
+        self.session.open_bodies.set(self.session.open_bodies.get() - 1);
         if !self.has_ended {
             self.session.is_mid_body.set(true);
         }
@@ -144,6 +146,9 @@ impl Content {
                 // Only the connection feeds the body, so only the connection needs the waker.
                 let mut poll =
                     || Pin::new(&mut *body).poll_frame(&mut Context::from_waker(Waker::noop()));
+                if let Some(connection) = connection {
+                    connection.forget_task();
+                }
                 let mut frame = poll();
                 if let (Poll::Pending, Some(connection)) = (&frame, connection) {
                     connection.drive(context);

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -68,22 +68,36 @@ fn error_response(status: StatusCode, reason: &str) -> Response<Content> {
     response
 }
 
-pub(super) async fn handle(
-    mut exchange: Exchange,
-    request: Request<Incoming>,
-) -> Result<Response<ResponseBody>, Infallible> {
+pub(super) type ResponseFuture =
+    Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, Infallible>>>>;
+
+/// A request for a target. It is boxed because every future that holds it would copy it.
+type Outgoing = Box<Request<RequestBody>>;
+
+pub(super) fn handle(mut exchange: Exchange, request: Request<Incoming>) -> ResponseFuture {
     let (mut head, body) = request.into_parts();
     let version = head.version;
-    let mut response = match admit(&mut exchange, &mut head) {
+    match admit(&mut exchange, &mut head) {
         Action::Forward(backend) => {
-            let result = forward(&mut exchange, &backend, head, body).await;
-            result.unwrap_or_else(Failure::response)
+            let prepared = prepare(&exchange.session, backend, head, body);
+            Box::pin(async move {
+                let result = forward(&mut exchange, prepared).await;
+                Ok(finish(exchange, result.unwrap_or_else(Failure::response), version))
+            })
         }
         local => {
             drop(RequestBody::new(body, &exchange.session, false));
-            respond(local)
+            Box::pin(async move { Ok(finish(exchange, respond(local), version)) })
         }
-    };
+    }
+}
+
+/// Adapts a response to the client's connection.
+fn finish(
+    mut exchange: Exchange,
+    mut response: Response<Content>,
+    version: Version,
+) -> Response<ResponseBody> {
     let (status, session) = (response.status(), &exchange.session);
     let is_rejected = status == StatusCode::BAD_REQUEST && exchange.lease.is_none();
     if version != Version::HTTP_2
@@ -95,7 +109,7 @@ pub(super) async fn handle(
     // An HTTP/1.0 target must not end the client's keep-alive.
     *response.version_mut() = version;
     exchange.status = Some(status.as_u16());
-    Ok(response.map(|content| ResponseBody::new(content, exchange)))
+    response.map(|content| ResponseBody::new(content, exchange))
 }
 
 fn admit(exchange: &mut Exchange, head: &mut Parts) -> Action {
@@ -133,13 +147,23 @@ fn respond(action: Action) -> Response<Content> {
     }
 }
 
-async fn forward(
-    exchange: &mut Exchange,
-    backend: &Backend,
+/// A request that is ready for any target of its backend.
+struct Prepared {
+    request: Outgoing,
+    backend: Rc<Backend>,
+    config: Rc<config::Backend>,
+    /// The target hash in the client's cookie.
+    sticky: Option<u64>,
+    is_websocket: bool,
+}
+
+fn prepare(
+    session: &Rc<Session>,
+    backend: Rc<Backend>,
     mut head: Parts,
     body: Incoming,
-) -> Result<Response<Content>, Failure> {
-    let (session, config) = (exchange.session.clone(), backend.config());
+) -> Prepared {
+    let config = backend.config();
     let is_http2 = config.protocol == BackendProtocol::Http2;
     let is_grpc = is_http2
         && head
@@ -149,9 +173,18 @@ async fn forward(
     let cookie = config.sticky_cookie.as_deref();
     let sticky = cookie.and_then(|cookie| headers::sticky_target(&head.headers, cookie));
     let is_websocket =
-        headers::prepare_request(&mut head, &session, !body.is_end_stream(), is_http2);
-    let request = Request::from_parts(head, RequestBody::new(body, &session, is_grpc));
-    let mut response = send_with_retries(exchange, backend, &config, request, sticky).await?;
+        headers::prepare_request(&mut head, session, !body.is_end_stream(), is_http2);
+    let request = Box::new(Request::from_parts(head, RequestBody::new(body, session, is_grpc)));
+    Prepared { request, backend, config, sticky, is_websocket }
+}
+
+async fn forward(
+    exchange: &mut Exchange,
+    prepared: Prepared,
+) -> Result<Response<Content>, Failure> {
+    let Prepared { request, backend, config, sticky, is_websocket } = prepared;
+    let mut response = send_with_retries(exchange, &backend, &config, request, sticky).await?;
+    let (session, cookie) = (&exchange.session, config.sticky_cookie.as_deref());
     let Some(Lease(target)) = &exchange.lease else { return Err(Failure::Response) };
     if matches!(response.status().as_u16(), 502..=504) {
         backend.record_failure(target, session.connection.server.now());
@@ -170,7 +203,7 @@ async fn forward(
     else {
         return Err(Failure::Response);
     };
-    let socket = connection.into_upgraded().await.ok_or(Failure::Response)?;
+    let socket = Box::pin(connection.into_upgraded()).await.ok_or(Failure::Response)?;
     session.upgraded.replace(Some((socket, Lease::new(target.clone()))));
     Ok(response)
 }
@@ -181,7 +214,7 @@ async fn send_with_retries(
     exchange: &mut Exchange,
     backend: &Backend,
     config: &config::Backend,
-    mut request: Request<RequestBody>,
+    mut request: Outgoing,
     sticky: Option<u64>,
 ) -> Result<Response<Content>, Failure> {
     let session = exchange.session.clone();
@@ -221,7 +254,7 @@ async fn send_with_retries(
 struct Failed {
     failure: Failure,
     /// The request, if it may be sent again.
-    retry: Option<Request<RequestBody>>,
+    retry: Option<Outgoing>,
     /// The connection was reused, so the target may simply have closed it.
     is_stale: bool,
 }
@@ -235,7 +268,7 @@ async fn attempt(
     session: &Session,
     config: &config::Backend,
     target: &Target,
-    request: Request<RequestBody>,
+    request: Outgoing,
     now: u64,
 ) -> Result<Response<Content>, Box<Failed>> {
     let reused = match config.protocol {
@@ -256,14 +289,15 @@ async fn attempt(
     };
     let upload = request.body().state();
     let copy = (upload.is_none() && request.method().is_idempotent()).then(|| copy_head(&request));
-    let sent = async {
-        match &mut upstream {
-            Upstream::Http1(connection) => connection.send(request).await,
-            Upstream::Http2(sender) => Box::pin(sender.try_send_request(request)).await,
+    let (limit, progress) = (Duration::from_secs(config.response_timeout), upload.as_ref());
+    let result = match &mut upstream {
+        Upstream::Http1(it) => within_timeout(pin!(it.send(request)), limit, progress).await,
+        Upstream::Http2(it) => {
+            let sent = Box::pin(it.try_send_request(*request));
+            within_timeout(sent, limit, progress).await
         }
     };
-    let limit = Duration::from_secs(config.response_timeout);
-    let (failure, retry) = match within_timeout(sent, limit, upload.as_ref()).await {
+    let (failure, retry) = match result {
         Some(Ok(response)) => {
             return Ok(response.map(|body| match upstream {
                 Upstream::Http1(it) => {
@@ -275,7 +309,7 @@ async fn attempt(
         Some(Err(_)) if upload.is_some_and(|it| it.get() == Upload::Failed) => {
             (Failure::Client, None)
         }
-        Some(Err(mut error)) => (Failure::Response, error.take_message().or(copy)),
+        Some(Err(mut error)) => (Failure::Response, error.take_message().map(Box::new).or(copy)),
         None => (Failure::Timeout, None),
     };
     Err(Box::new(Failed { failure, retry, is_stale: is_reused && failure == Failure::Response }))
@@ -283,13 +317,12 @@ async fn attempt(
 
 /// Waits for a response. The timeout starts again for as long as the request's body makes progress.
 async fn within_timeout(
-    sent: impl Future<Output = Result<Response<Incoming>, SendError>>,
+    mut sent: impl Future<Output = Result<Response<Incoming>, SendError>> + Unpin,
     limit: Duration,
     upload: Option<&Rc<Cell<Upload>>>,
 ) -> Option<Result<Response<Incoming>, SendError>> {
-    let mut sent = pin!(sent);
     loop {
-        match timeout(limit, sent.as_mut()).await {
+        match timeout(limit, &mut sent).await {
             Ok(result) => return Some(result),
             Err(_) if upload.is_some_and(|it| it.replace(Upload::Quiet) == Upload::Active) => {}
             Err(_) => return None,
@@ -297,8 +330,8 @@ async fn within_timeout(
     }
 }
 
-fn copy_head(request: &Request<RequestBody>) -> Request<RequestBody> {
-    let mut copy = Request::new(RequestBody::empty());
+fn copy_head(request: &Request<RequestBody>) -> Outgoing {
+    let mut copy = Box::new(Request::new(RequestBody::empty()));
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
     *copy.version_mut() = request.version();

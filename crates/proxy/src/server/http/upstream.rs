@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
 
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -13,6 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::batch::Batched;
 use super::body::RequestBody;
 use super::{HEAD_MAX, LocalExecutor};
 use crate::server::stream::Rewind;
@@ -63,12 +65,32 @@ impl AsyncWrite for TargetStream {
     }
 }
 
+/// Passes a connection's wake-ups on to the task that waits for it, if there is one.
+#[derive(Default)]
+struct WaitingTask(Mutex<Option<Waker>>);
+
+impl WaitingTask {
+    fn waker(&self) -> MutexGuard<'_, Option<Waker>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Wake for WaitingTask {
+    fn wake(self: Arc<Self>) {
+        let waker = self.waker().take();
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
 /// An HTTP/1 connection. It has no task of its own: the request that uses it drives it.
 pub(in crate::server) struct Http1 {
     sender: http1::SendRequest<RequestBody>,
-    connection: Option<http1::Connection<TokioIo<TargetStream>, RequestBody>>,
+    connection: Option<http1::Connection<TokioIo<Batched<TargetStream>>, RequestBody>>,
+    task: Arc<WaitingTask>,
+    /// Wakes `task`.
+    waker: Waker,
     /// The socket, once HTTP has ended on it.
-    released: Option<Rewind<TcpStream>>,
+    released: Option<Rewind<Batched<TargetStream>>>,
     /// It belongs to one client, because it began with a PROXY protocol header.
     pub is_private: bool,
 }
@@ -77,10 +99,13 @@ impl Http1 {
     pub async fn handshake(stream: TcpStream) -> io::Result<Box<Self>> {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(HEAD_MAX as usize).writev(false);
-        let handshake = builder.handshake(TokioIo::new(TargetStream(stream)));
+        let handshake = builder.handshake(TokioIo::new(Batched::new(TargetStream(stream))));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+        let task = Arc::new(WaitingTask::default());
         Ok(Box::new(Self {
             sender,
+            waker: task.clone().into(),
+            task,
             connection: Some(connection),
             released: None,
             is_private: false,
@@ -90,6 +115,8 @@ impl Http1 {
     /// Reads and writes what is possible. Errors reach the request or its body.
     pub fn drive(&mut self, context: &mut Context<'_>) {
         let Some(connection) = &mut self.connection else { return };
+        *self.task.waker() = Some(context.waker().clone());
+        let context = &mut Context::from_waker(&self.waker);
         if let Poll::Ready(result) = connection.poll_without_shutdown(context) {
             let parts = self
                 .connection
@@ -97,16 +124,22 @@ impl Http1 {
                 .filter(|_| result.is_ok())
                 .map(http1::Connection::into_parts);
             self.released =
-                parts.map(|it| Rewind { unread: it.read_buf, inner: it.io.into_inner().0 });
+                parts.map(|it| Rewind { unread: it.read_buf, inner: it.io.into_inner() });
         }
+    }
+
+    /// Wakes no task until it is driven again. Taking a chunk of the response would otherwise wake
+    /// the task that takes it.
+    pub fn forget_task(&self) {
+        self.task.waker().take();
     }
 
     pub async fn send(
         &mut self,
-        request: Request<RequestBody>,
+        request: Box<Request<RequestBody>>,
     ) -> Result<Response<Incoming>, SendError> {
         // An exhausted task budget would defer the response to a waker that does nothing.
-        let mut response = pin!(tokio::task::unconstrained(self.sender.try_send_request(request)));
+        let mut response = pin!(tokio::task::unconstrained(self.sender.try_send_request(*request)));
         poll_fn(|context| {
             self.drive(context);
             // Only the connection completes the response, so only the connection needs the waker.
@@ -117,15 +150,16 @@ impl Http1 {
 
     /// The socket, after a response that has switched protocols.
     pub(super) async fn into_upgraded(mut self: Box<Self>) -> Option<Rewind<TcpStream>> {
-        poll_fn(|context| {
+        let released = poll_fn(|context| {
             self.drive(context);
             if self.connection.is_none() {
                 Poll::Ready(self.released.take())
             } else {
                 Poll::Pending
             }
-        })
-        .await
+        });
+        let Rewind { unread, inner } = released.await?;
+        Some(Rewind { unread, inner: inner.into_inner().await?.0 })
     }
 
     /// Whether it can take a request. This also notices that the target has closed it.
@@ -163,7 +197,11 @@ impl Pool {
     }
 
     pub fn put_back(&self, mut connection: Box<Http1>, used: u64) {
-        if !connection.is_private && self.http1.borrow().len() < IDLE_MAX && connection.is_ready() {
+        connection.forget_task();
+        if !connection.is_private
+            && self.http1.borrow().len() < IDLE_MAX
+            && (connection.sender.is_ready() || connection.is_ready())
+        {
             self.http1.borrow_mut().push((connection, used));
         }
     }
