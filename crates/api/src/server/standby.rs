@@ -1,5 +1,6 @@
 //! The API of a node that cannot serve yet: every request gets a 503 with the reason.
 
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use axum::http::{StatusCode, header};
@@ -22,7 +23,11 @@ const GRACE: Duration = Duration::from_millis(200);
 
 /// Holds the API's addresses until the real server takes over.
 #[derive(Debug)]
-pub struct StandbyServer(Serving);
+pub struct StandbyServer {
+    serving: Serving,
+    /// Duplicates of the TCP listeners.
+    sockets: Vec<OwnedFd>,
+}
 
 impl StandbyServer {
     /// Responds with the current `reason`. Nobody can be authenticated without the store, so its
@@ -32,6 +37,10 @@ impl StandbyServer {
         for address in &config.listen {
             listeners.push(bind(*address).await?);
         }
+        let sockets = listeners.iter().map(|listener| listener.as_fd().try_clone_to_owned());
+        let sockets = sockets.collect::<std::io::Result<_>>().map_err(|error| {
+            Error::unavailable(format!("cannot duplicate a listening socket: {error}"))
+        })?;
         let (_, socket) = unix::bind(&config.data_dir, config.group.as_deref())?;
         let tls = tls::setup(config, &config.listen)?;
         let respond = move |Extension(peer): Extension<Peer>| {
@@ -47,15 +56,22 @@ impl StandbyServer {
             let acceptor = tls.acceptor.clone().filter(|_| !address.ip().is_loopback());
             connections.spawn(serving.clone().tcp(listener, acceptor));
         }
-        Ok(Self(serving))
+        Ok(Self { serving, sockets })
     }
 
     /// Releases the addresses.
     pub async fn shutdown(self) {
-        self.0.closing.cancel();
-        self.0.connections.close();
-        // The listeners close at once; a client that is still connected does not hold them.
-        let _ = tokio::time::timeout(GRACE, self.0.connections.wait()).await;
+        self.serving.closing.cancel();
+        self.serving.connections.close();
+        // A client that is still connected does not hold the addresses.
+        let _ = tokio::time::timeout(GRACE, self.serving.connections.wait()).await;
+        // On a busy machine, an accept loop or a child process that has not yet called `exec` may
+        // still have a listener open. This frees its address anyway.
+        for socket in &self.sockets {
+            if let Err(error) = rustix::net::shutdown(socket, rustix::net::Shutdown::Both) {
+                tracing::warn!(%error, "cannot release an address of the standby API");
+            }
+        }
     }
 }
 
