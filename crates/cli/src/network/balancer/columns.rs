@@ -23,6 +23,9 @@ pub(super) const COLUMNS: &[Column<Balancer>] = &[
     Column::detail("ACME domains", |balancer| {
         balancer.spec.acme.as_ref().map(|acme| acme.domains.join(" ")).unwrap_or_default()
     }),
+    Column::detail("ACME error", |balancer| {
+        text(&balancer.status.current_report().and_then(|report| report.acme_error.as_ref()))
+    }),
     Column::detail("Certificate expires", |balancer| {
         seconds(balancer.status.current_report().and_then(|report| report.certificate_expiry))
     }),

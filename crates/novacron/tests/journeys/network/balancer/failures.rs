@@ -91,6 +91,10 @@ fn a_refused_change_keeps_the_previous_configuration() {
     assert!(message.contains("the private key does not belong to the certificate"), "{message}");
     assert!(lab.enter("a", || get(ADDRESS, "/")).unwrap().starts_with("HTTP/1.1 503"));
 
+    let (acme, hint) = ("--listen http:8080 --listen https:8443 --acme shop.test", "ACME is off");
+    api.run(&words(&format!("lb set shop {acme}")));
+    eventually(hint, || api.run(&["lb", "show", "shop"]).contains(hint));
+
     api.run(&words("lb deny shop 127.0.0.0/8 --for 1h"));
     assert!(lab.shell("a", "nft list ruleset").unwrap().contains("127.0.0.0 timeout"));
     assert!(lab.enter("a", || get(ADDRESS, "/")).is_err());
