@@ -194,10 +194,7 @@ impl QemuImg {
     ) -> Result<()> {
         let limits = Limits { output: max_file_size(size), time: time_for(size.0) };
         let args = ["convert", "-p", "-O", to.1.as_str(), "--image-opts", from.0].map(OsStr::new);
-        // Unordered writes overlap with the decompression of a VMDK stream.
-        let unordered = [OsStr::new("-W")];
-        let unordered = if from.1 == Format::Vmdk { &unordered[..] } else { &[] };
-        let args = [&args[..1], unordered, &args[1..], &[to.0.as_os_str()]].concat();
+        let args = [args.as_slice(), &[to.0.as_os_str()]].concat();
         let result = self.run(&args, limits, progress).await?;
         if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(to.0));
