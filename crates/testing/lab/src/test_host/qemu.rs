@@ -102,6 +102,8 @@ fn command(config: &TestHostConfig) -> Result<Command> {
     if let Some(xen) = &config.xen {
         let xen = xen.canonicalize()?;
         qemu.arg("-kernel").arg(xen.join("xen"));
+        // The clock counts instructions, so the fixed timeouts of `xl` hold on a busy machine.
+        qemu.args(["-icount", "shift=0"]);
         let memory = config.memory_mib / 2;
         qemu.args(["-append", &format!("{XEN_ARGS} dom0_mem={memory}M,max:{memory}M")]);
         qemu.args(["-initrd", &dom0_modules(config, &xen, &kernel)]);
