@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::daemon::{Daemon, checkout, run_on_host};
+use crate::support::daemon::{Daemon, checkout, eventually, run_on_host};
 
 const PASSWORD: &str = "pä55 word:'$(x)";
 
@@ -94,9 +94,11 @@ fn vms_are_adopted_and_created_and_survive_an_outage() {
     let refused = daemon.fails_with(1, &["clone", "web", "copy"]);
     assert!(refused.contains("driver hyperv does not support"), "{refused}");
 
+    // `set` waits for only a minute, and PowerShell is slow to start on a busy machine.
     run("set web --memory 1GiB");
-    assert_eq!(host.vms()[1]["MemoryStartup"], 1 << 30);
+    eventually("the new memory size", || host.vms()[1]["MemoryStartup"] == 1 << 30);
     run("set web --cpus 2");
+    daemon.vm_until("web", "the refusal", |vm| vm["status"]["runtime"]["refused"].is_array());
     assert_eq!(host.vms()[1]["ProcessorCount"], 1);
     run("restart web");
     assert_eq!(host.vms()[1]["ProcessorCount"], 2);
