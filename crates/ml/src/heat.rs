@@ -4,6 +4,9 @@
 //! trend, and the same time on earlier days and weeks. The weights are learned online, by
 //! expectation maximization of the Poisson likelihood. Each volume has its own weights, which start
 //! from those of all volumes together.
+//!
+//! A burst that the prediction missed may recur at any time, and a tier cannot be refilled in one
+//! step. No prediction is therefore below the volume's average of such bursts.
 
 use crate::{DAY, WEEK};
 
@@ -23,6 +26,12 @@ const OWN_DECAY: f64 = 0.98;
 const SHARED_DECAY: f64 = 0.9;
 /// Lets an estimate recover after a time in which it was useless.
 const WEIGHT_MIN: f64 = 0.005;
+/// The I/O above this multiple of its prediction is a burst.
+const BURST_FACTOR: f64 = 2.0;
+const BURST_WINDOW: f64 = 128.0;
+/// A baseline replaces the model if the model's error exceeds this multiple of its own. The errors
+/// ignore moves, and a change of method exchanges much of the fast tier.
+const TOLERANCE: f64 = 1.1;
 const SCORE_DECAY: f64 = 0.98;
 const SCORED_STEPS: usize = 200;
 /// Methods are scored by the I/O outside their top fifth of the volumes.
@@ -105,6 +114,8 @@ struct Volume {
     counts: [f64; HORIZON],
     predictions: [(Vector, Vector); HORIZON],
     prediction: f64,
+    /// The average I/O per step in bursts.
+    bursts: f64,
 }
 
 impl Volume {
@@ -114,7 +125,7 @@ impl Volume {
 
     fn value(&self, method: Method) -> f64 {
         match method {
-            Method::Learned => self.prediction,
+            Method::Learned => self.prediction.max(self.bursts),
             Method::Lru => self.recency,
             Method::Lfu => self.mean(),
         }
@@ -144,6 +155,8 @@ impl Volume {
             *average += (count - *average) / window.min(steps);
         }
         self.root_average += (count.sqrt() - self.root_average) / steps.min(16.0);
+        let burst = (count - BURST_FACTOR * self.prediction).max(0.0);
+        self.bursts += (burst - self.bursts) / steps.min(BURST_WINDOW);
         self.day.add(self.age, count, 5);
         self.week.add(self.age, count, 2);
         self.recency = if count > 0.0 { count } else { self.recency.min(1.0) * 0.5 };
@@ -200,6 +213,7 @@ impl HeatModel {
             counts: [0.0; HORIZON],
             predictions: [([0.0; ESTIMATES], [0.0; ESTIMATES]); HORIZON],
             prediction: 0.0,
+            bursts: 0.0,
         };
         let volumes = vec![volume; volumes];
         Self { volumes, shared: Evidence::default(), missed: [0.0; 3], total: 0.0, scored_steps: 0 }
@@ -269,11 +283,13 @@ impl HeatModel {
         if missed(Method::Lru) < missed(Method::Lfu) { Method::Lru } else { Method::Lfu }
     }
 
-    /// The learned model, unless it has too little data, or a baseline or chance is better.
+    /// The learned model, unless it has too little data, or a baseline or chance is clearly better.
     pub fn method(&self) -> Method {
         let of_chance = 1.0 - SCORED_SHARE;
         match self.error(Method::Learned).zip(self.error(self.baseline())) {
-            Some((learned, baseline)) if learned <= baseline.min(of_chance) => Method::Learned,
+            Some((learned, baseline)) if learned <= TOLERANCE * baseline.min(of_chance) => {
+                Method::Learned
+            }
             _ => self.baseline(),
         }
     }
@@ -281,6 +297,11 @@ impl HeatModel {
     /// The operations of each volume in the next [`HORIZON`] steps together.
     pub fn predict(&self, method: Method) -> Vec<f64> {
         self.volumes.iter().map(|volume| volume.value(method) * HORIZON as f64).collect()
+    }
+
+    /// Like the learned prediction, but without the allowance for bursts.
+    pub fn predict_regular(&self) -> Vec<f64> {
+        self.volumes.iter().map(|volume| volume.prediction * HORIZON as f64).collect()
     }
 }
 

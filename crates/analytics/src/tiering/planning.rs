@@ -29,6 +29,8 @@ struct Planning<'a> {
     volumes: Vec<&'a Object<Volume>>,
     history: &'a IoHistory,
     heat: Vec<f64>,
+    /// The heat that counts for an idle volume: only that of recurring jobs.
+    idle_heat: Vec<f64>,
     method: Method,
     check: Check,
     now: Time,
@@ -44,8 +46,21 @@ pub(super) fn evaluate(
 ) -> Evaluation {
     let (model, volumes, spec) = (history.model(), inventory.of_policy(policy), &policy.spec);
     let (method, heat, blocked) = (model.method(), model.predict(model.method()), Vec::new());
-    let mut planning =
-        Planning { inventory, policy, volumes, history, heat, method, check, now, blocked };
+    // A baseline cannot foresee a recurring job; its value is only I/O of the past.
+    let idle_heat =
+        if method == Method::Learned { model.predict_regular() } else { vec![0.0; heat.len()] };
+    let mut planning = Planning {
+        inventory,
+        policy,
+        volumes,
+        history,
+        heat,
+        idle_heat,
+        method,
+        check,
+        now,
+        blocked,
+    };
     let recorded = &policy.status.moves;
     let recent = recorded.iter().filter(|entry| spec.is_recent(entry, now)).count();
     let budget = Budget {
@@ -112,9 +127,8 @@ impl Planning<'_> {
                 archived.push(entry);
                 rule = Rule::Fixed;
             }
-            if rule == Rule::Idle && self.method != Method::Learned {
-                // A baseline cannot foresee a recurring job; its value is only I/O of the past.
-                self.heat[index] = 0.0;
+            if rule == Rule::Idle {
+                self.heat[index] = self.idle_heat[index];
             }
             let (bytes, heat) = (size_of_volume(volume).0, self.heat[index]);
             items.push(planner::Volume { bytes, heat, store, reach, rule });

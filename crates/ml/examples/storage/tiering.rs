@@ -12,13 +12,13 @@ use crate::traces::Trace;
 
 /// The size of the regions that stand for volumes.
 const REGION: u64 = 4 << 20;
-const HEADER: &str = "| workload | fast tier | product | LRU | LFU | perfect forecast | ratio | \
-                      promotions: product, LRU, LFU |\n|---|---|---|---|---|---|---|---|";
+const HEADER: &str = "| workload | fast tier | product | LRU | LFU | known rates | perfect forecast | \
+                      ratio | promotions: product, LRU, LFU |\n|---|---|---|---|---|---|---|---|---|";
 
 /// The operations by step and volume.
 type Load = Vec<Vec<f64>>;
 
-pub fn on_traces(traces: &[Trace]) {
+pub fn on_traces(traces: &[Trace], is_tuning: bool) {
     println!("{HEADER}");
     for trace in traces {
         let mut regions = BTreeMap::new();
@@ -31,7 +31,11 @@ pub fn on_traces(traces: &[Trace]) {
             load[trace.step_of(request)][regions[&(request.offset / REGION)]] += 1.0;
         }
         // Only the trace of one week has steps of about an hour.
-        compare(trace.name, &load, if trace.name.ends_with("w106") { HOUR } else { MINUTE });
+        compare(trace.name, &load, if trace.name.ends_with("w106") { HOUR } else { MINUTE }, None);
+        if is_tuning && trace.name.ends_with("2h") {
+            // This half has a single burst, so only a repetition shows what is learned from it.
+            compare("the same, repeated", &[&load[..], &load[10..]].concat(), MINUTE, None);
+        }
     }
 }
 
@@ -40,15 +44,22 @@ pub fn on_seasons(is_tuning: bool) {
     let loads = [("daily", 1, 10.0), ("weekly", 7, 70.0), ("weekly, light jobs", 7, 10.0)];
     for (name, days, job) in loads {
         let mut random = Random::new(if is_tuning { 0 } else { 1000 } + days as u64);
-        compare(name, &seasonal(&mut random, 400, 4 * 168, (days, job)), HOUR);
+        let (load, rates) = seasonal(&mut random, 400, 4 * 168, (days, job));
+        compare(name, &load, HOUR, Some(&rates));
     }
 }
 
 /// Equal numbers of steady volumes, volumes that are busy for nine hours, volumes with a job of two
 /// to four hours, and volumes with random bursts. In a period of `days`, the nine hours recur on up
-/// to five days and the job on one, at `job` times the volume's level.
-fn seasonal(random: &mut Random, volumes: usize, steps: usize, (days, job): (usize, f64)) -> Load {
-    let mut load = vec![Vec::new(); steps];
+/// to five days and the job on one, at `job` times the volume's level. Also returns the rates
+/// without the noise and the times of the bursts: all that a forecast could know.
+fn seasonal(
+    random: &mut Random,
+    volumes: usize,
+    steps: usize,
+    (days, job): (usize, f64),
+) -> (Load, Load) {
+    let (mut load, mut rates) = (vec![Vec::new(); steps], vec![Vec::new(); steps]);
     for volume in 0..volumes {
         let level = 1000.0 * random.normal().exp();
         let (start, job_hours) = (random.index(168), 2 + random.index(3));
@@ -61,13 +72,15 @@ fn seasonal(random: &mut Random, volumes: usize, steps: usize, (days, job): (usi
                 3 if random.chance(0.03) => 3.0,
                 _ => 0.02,
             };
+            rates[step]
+                .push(level * if volume % 4 == 3 { 0.03 * 3.0 + 0.97 * 0.02 } else { factor });
             counts.push((level * factor * (0.3 * random.normal()).exp()).floor());
         }
     }
-    load
+    (load, rates)
 }
 
-fn compare(name: &str, load: &Load, step: i64) {
+fn compare(name: &str, load: &Load, step: i64, rates: Option<&Load>) {
     let mut model = HeatModel::new(load[0].len(), step);
     let mut forecasts: [Load; 3] = Default::default();
     for counts in load {
@@ -81,7 +94,9 @@ fn compare(name: &str, load: &Load, step: i64) {
         let product = with_planner(load, &forecasts[0], capacity);
         let [lru, lfu] = [1, 2].map(|method| with_ranking(load, &forecasts[method], capacity));
         let perfect = with_ranking(load, &load[1..], capacity).0;
-        let shares = [product.0, lru.0, lfu.0, perfect].map(|share| format!("{share:.3}"));
+        let known = rates.map(|rates| with_ranking(load, &rates[1..], capacity).0);
+        let shares = [Some(product.0), Some(lru.0), Some(lfu.0), known, Some(perfect)];
+        let shares = shares.map(|share| share.map_or(String::new(), |it| format!("{it:.3}")));
         let (shares, ratio) = (shares.join(" | "), product.0 / lru.0.max(lfu.0));
         let moves = format!("{}, {}, {}", product.1, lru.1, lfu.1);
         println!("| {name} | {percent} % | {shares} | {ratio:.2} | {moves} |");
@@ -161,7 +176,7 @@ pub fn cost() {
     println!("| volumes | learning from {HISTORY} steps | planning | moves |\n|---|---|---|---|");
     for count in [1000, 10_000] {
         let mut random = Random::new(7);
-        let load = seasonal(&mut random, count, HISTORY, (7, 70.0));
+        let (load, _) = seasonal(&mut random, count, HISTORY, (7, 70.0));
         let start = Instant::now();
         let mut model = HeatModel::new(count, HOUR);
         for (position, counts) in load.iter().enumerate() {

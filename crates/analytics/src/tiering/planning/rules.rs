@@ -100,7 +100,8 @@ impl<'a> Rules<'a> {
             if pin.is_some() { moves.last_failure } else { moves.last.max(volume.meta.created) };
         let stay = Seconds(spec.min_stay.0 << moves.within_a_day.saturating_sub(2).min(10));
         if self.now < since.plus(stay) {
-            return Err(format!("its minimum stay ends at {}", since.plus(stay)));
+            let whole_seconds = Time(since.plus(stay).0 / 1000 * 1000);
+            return Err(format!("its minimum stay ends at {whole_seconds}"));
         }
         if let Some(pin) = pin {
             return Ok(Rule::Pinned(pin.tier as u8));
