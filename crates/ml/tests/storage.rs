@@ -2,7 +2,7 @@
 
 use novacron_ml::HOUR;
 use novacron_ml::heat::{HeatModel, Method};
-use novacron_ml::prefetch::Prefetcher;
+use novacron_ml::prefetch::{BLOCK_SIZE, Prefetcher};
 use novacron_ml::synthetic::Random;
 use novacron_ml::tiering::{Budget, Cause, Move, Rule, Store, Volume, plan};
 
@@ -43,6 +43,16 @@ fn a_baseline_is_used_without_data_and_bad_counts_do_no_harm() {
     }
     assert_eq!((model.method(), model.error(Method::Learned)), (Method::Lfu, None));
     assert!(model.predict(Method::Learned).iter().all(|heat| heat.is_finite() && *heat >= 0.0));
+}
+
+#[test]
+fn an_unforeseen_burst_outweighs_light_steady_io_for_a_while() {
+    let mut model = HeatModel::new(2, HOUR);
+    for hour in 0..140 {
+        model.observe(&[if hour == 100 { 1e6 } else { 0.0 }, 1000.0]);
+    }
+    let (heat, regular) = (model.predict(Method::Learned), model.predict_regular());
+    assert!(heat[0] > 5.0 * heat[1] && regular[0] < heat[0] / 2.0, "{heat:?}, {regular:?}");
 }
 
 #[test]
@@ -134,7 +144,8 @@ fn replay(model: &mut Prefetcher, blocks: &[u64]) -> (usize, usize) {
     let (mut fetched, mut hits) = (Vec::new(), 0);
     for block in blocks {
         hits += usize::from(fetched.contains(block));
-        fetched.extend(model.observe(*block..block + 1, true, |next| !fetched.contains(&next)));
+        let bytes = block * BLOCK_SIZE..(block + 1) * BLOCK_SIZE;
+        fetched.extend(model.observe(bytes, |next| !fetched.contains(&next)));
     }
     (hits, fetched.len())
 }
@@ -155,4 +166,29 @@ fn a_bulk_copy_is_read_ahead_and_stays_out_of_the_profile() {
     let (mut model, copy) = (Prefetcher::default(), (0..1000).collect::<Vec<u64>>());
     assert!(replay(&mut model, &copy).0 > 980);
     assert!(model.profile().len() < 20);
+}
+
+#[test]
+fn files_that_share_a_block_predict_their_own_successors() {
+    let (mut model, mut random, mut correct) = (Prefetcher::default(), Random::new(9), 0);
+    for round in 0..600 {
+        let file = u64::from(random.chance(0.5));
+        let (offset, successor) = (file * BLOCK_SIZE / 2, 1000 + 1000 * file);
+        let predicted = model.observe(offset..offset + 4096, |_| true);
+        correct += usize::from(round >= 500 && predicted == [successor]);
+        let others = std::iter::repeat_with(|| u64::try_from(random.index(1 << 30)).unwrap());
+        for block in [successor].into_iter().chain(others.take(100)) {
+            model.observe(block * BLOCK_SIZE..block * BLOCK_SIZE + 4096, |_| true);
+        }
+    }
+    assert!(correct >= 95, "{correct} of 100");
+}
+
+#[test]
+fn extreme_offsets_and_profiles_do_no_harm() {
+    let mut model = Prefetcher::default();
+    model.add_profile(&[u64::MAX, 0, u64::MAX - 1]);
+    for bytes in [0..0, 0..1, u64::MAX - 1..u64::MAX, 5..5] {
+        assert_eq!(model.observe(bytes, |_| false), [0_u64; 0]);
+    }
 }

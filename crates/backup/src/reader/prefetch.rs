@@ -30,6 +30,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 const FETCHES_MAX: usize = 8;
 const QUEUE_MAX: usize = 32;
 
+const _: () = assert!(BLOCK_SIZE == novacron_ml::prefetch::BLOCK_SIZE);
+
 /// A disk of a backup for a running guest. Clones share the cache and the model.
 #[derive(Clone)]
 pub struct PrefetchingReader(Arc<Shared>);
@@ -139,11 +141,10 @@ impl PrefetchingReader {
     /// Learns from a read, and queues its predictions ahead of earlier ones.
     fn observe(&self, range: &Range<u64>) -> Option<DemandFetch<'_>> {
         let blocks = range.start / BLOCK_SIZE..range.end.div_ceil(BLOCK_SIZE);
-        let is_at_end = range.end.saturating_sub(1) % BLOCK_SIZE >= BLOCK_SIZE / 4 * 3;
         let mut state = self.state();
         let is_fetch = blocks.clone().any(|block| self.is_missing(block));
         let is_wanted = |block: u64| !blocks.contains(&block) && self.is_missing(block);
-        let predicted = state.model.observe(blocks.clone(), is_at_end, is_wanted);
+        let predicted = state.model.observe(range.clone(), is_wanted);
         state.queue.retain(|block| !predicted.contains(block));
         for block in predicted.into_iter().rev() {
             state.queue.push_front(block);

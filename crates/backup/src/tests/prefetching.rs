@@ -41,7 +41,7 @@ async fn a_boot_is_prefetched_from_the_profile_of_an_earlier_backup() {
     assert_eq!(boot(&first, 60).await, 0);
     first.save_profile().await.unwrap();
     let second = namespace.open_disk_for_guest("tuesday", "root").await.unwrap();
-    assert_eq!(boot(&second, 20).await, 10);
+    assert_eq!(boot(&second, 20).await, 8);
 
     storage.flip_bit(&storage.paths("/profiles/")[0], 300);
     let third = namespace.open_disk_for_guest("tuesday", "root").await.unwrap();

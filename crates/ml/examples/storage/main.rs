@@ -1,7 +1,7 @@
 //! Benchmarks of storage tiering and prefetching. The argument selects them by part of their name.
 //!
 //! They learn from the first half of each trace and score the second. With `--tune` as the second
-//! argument they see only the first half; only those results may choose parameters.
+//! argument they see only the first half, other seeds and the first two boots; only those results may choose parameters.
 
 // Counts and offsets in a benchmark are small.
 #![allow(
@@ -27,7 +27,7 @@ fn main() -> Result<()> {
         name.contains(&only)
     };
     if is_selected("tiering-traces") {
-        tiering::on_traces(&traces::public(is_tuning)?);
+        tiering::on_traces(&traces::public(is_tuning)?, is_tuning);
     }
     if is_selected("tiering-seasonal") {
         tiering::on_seasons(is_tuning);
@@ -38,8 +38,8 @@ fn main() -> Result<()> {
     if is_selected("prefetch-traces") {
         prefetch::on_traces(&traces::public(is_tuning)?);
     }
-    if !is_tuning && is_selected("prefetch-boots") {
-        prefetch::on_boots(&traces::boots()?);
+    if is_selected("prefetch-boots") {
+        prefetch::on_boots(&traces::boots(is_tuning)?);
     }
     Ok(())
 }

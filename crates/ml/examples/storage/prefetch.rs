@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use novacron_ml::prefetch::Prefetcher;
+use novacron_ml::prefetch::{BLOCK_SIZE, Prefetcher};
 
 use crate::traces::{Request, Trace};
 
-const BLOCK: u64 = 256 << 10;
 const CACHE_BLOCKS: usize = 128;
 const HEADER: &str = "| reads | precision | waits | with read-ahead | without prefetching | \
                       ratio | blocks fetched: model, read-ahead | decision p99 |\n\
@@ -47,7 +46,7 @@ impl Cache {
 }
 
 fn blocks_of(read: &Request) -> Range<u64> {
-    read.offset / BLOCK..(read.offset + read.length).div_ceil(BLOCK)
+    read.offset / BLOCK_SIZE..(read.offset + read.length).div_ceil(BLOCK_SIZE)
 }
 
 /// Counts the reads from position `start`.
@@ -95,10 +94,9 @@ fn read_ahead(reads: &[Request], start: usize, trigger: u64, depth: u64) -> Coun
 fn with_model(reads: &[Request], start: usize, model: &mut Prefetcher) -> (Counts, Duration) {
     let mut times = Vec::new();
     let counts = replay(reads, start, |read, cache| {
-        let is_at_end = (read.offset + read.length - 1) % BLOCK >= BLOCK / 4 * 3;
         let begun = Instant::now();
         let is_wanted = |block: u64| !cache.blocks.contains_key(&block);
-        let blocks = model.observe(blocks_of(read), is_at_end, is_wanted);
+        let blocks = model.observe(read.offset..read.offset + read.length, is_wanted);
         times.push(begun.elapsed());
         blocks
     });
@@ -144,6 +142,6 @@ pub fn on_boots(boots: &[Vec<Request>]) {
         model.add_profile(recorder.profile());
     }
     println!("{HEADER}");
-    compare("boot, after an earlier one", last, 0, &mut model);
+    compare("boot, after earlier ones", last, 0, &mut model);
     compare("boot, without a profile", last, 0, &mut Prefetcher::default());
 }

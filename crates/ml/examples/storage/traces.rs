@@ -94,7 +94,7 @@ impl Trace {
 }
 
 /// The boots that `record-boots` saved in `NOVACRON_BOOTS`.
-pub fn boots() -> Result<Vec<Vec<Request>>> {
+pub fn boots(is_tuning: bool) -> Result<Vec<Vec<Request>>> {
     let Some(directory) = std::env::var_os("NOVACRON_BOOTS").map(PathBuf::from) else {
         println!("skipped: run `record-boots`, and set NOVACRON_BOOTS to its directory");
         return Ok(Vec::new());
@@ -102,5 +102,5 @@ pub fn boots() -> Result<Vec<Vec<Request>>> {
     let read = |boot: u32| -> Result<Vec<Request>> {
         sector_reads(&std::fs::read_to_string(directory.join(format!("boot-{boot}.txt")))?)
     };
-    (1..=2).map(read).collect()
+    (1..=if is_tuning { 2 } else { 3 }).map(read).collect()
 }
