@@ -41,6 +41,7 @@ test('a new policy is a dry run, and moves volumes once it is applied', async ()
 })
 
 test('a volume shows its heat', async () => {
+  await server.cli('tiering', 'policy', 'set', 'auto', '--step', '2s')
   await page.goto(`${server.base}/p/default/volumes`)
   await main().getByRole('button', { name: 'Heat and archive of data' }).click()
   await page.getByRole('img', { name: /^default\/data: 0 operations/ }).waitFor()
@@ -50,7 +51,6 @@ test('a volume shows its heat', async () => {
 test('the heat map shows the I/O of a running VM', async () => {
   await server.image(page)
   await server.cli('launch', 'tiny', 'web', '--no-ssh-key')
-  await server.cli('tiering', 'policy', 'set', 'auto', '--step', '2s')
   const busiest = async () => (await server.api(page, 'GET', '/v1/cluster/tiering-plan')).plans[0].heat[0]
   await until('three steps have I/O', async () => (await busiest()).operations.filter(Boolean).length >= 3)
   await page.goto(`${server.base}/tiering`)

@@ -20,7 +20,6 @@ export function ChangePoolButton({ pool }: { pool: Pool }) {
 
 function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void }) {
   const { tier, cost, rbd } = pool.spec
-  // The server omits an empty list.
   const monitors = rbd?.monitors ?? []
   const [values, setValues] = useState<PoolSettings>({ tier: tier ?? '', cost: String(cost ?? ''), monitors: monitors.join(', '), user: rbd?.user ?? '', key: '' })
   const set = (change: Partial<PoolSettings>): void => setValues({ ...values, ...change })

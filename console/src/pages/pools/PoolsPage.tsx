@@ -53,18 +53,18 @@ function columns(volumes: Volume[] | undefined): Column<Pool>[] {
   return [
     { id: 'state', title: 'State', width: '6rem', narrow: true, cell: (pool) => <StateMark state={pool.status.state} title={pool.status.reason} /> },
     nameColumn(),
-    { id: 'kind', title: 'Kind', width: '4rem', choice: 'shown', cell: (pool) => pool.spec.kind },
+    { id: 'kind', title: 'Kind', width: '3.5rem', choice: 'shown', cell: (pool) => pool.spec.kind },
     { id: 'tier', title: 'Tier', width: '4rem', choice: 'shown', sort: (pool) => pool.spec.tier ?? '', cell: (pool) => pool.spec.tier ?? <Dash /> },
     { id: 'cost', title: 'Cost', width: '5rem', right: true, choice: 'hidden', sort: (pool) => pool.spec.cost ?? 0, cell: (pool) => pool.spec.cost ?? <Dash /> },
     {
-      id: 'path', title: 'Location', width: '8rem', choice: 'shown',
+      id: 'path', title: 'Location', width: '7rem', choice: 'shown',
       cell: (pool) => (pool.status.usage ? <CopyText text={pool.status.usage.path} /> : (pool.spec.path ?? <Dash />)),
     },
-    { id: 'usage', title: 'Used', width: '13rem', sort: (pool) => (pool.status.usage ? 1 - pool.status.usage.free / pool.status.usage.total : 0), cell: (pool) => <Usage pool={pool} /> },
-    { id: 'provisioned', title: 'Provisioned', width: '7rem', right: true, sort: (pool) => pool.status.provisioned ?? 0, cell: (pool) => (pool.status.provisioned == null ? <Dash /> : bytes(pool.status.provisioned)) },
+    { id: 'usage', title: 'Used', width: '11.75rem', sort: (pool) => (pool.status.usage ? 1 - pool.status.usage.free / pool.status.usage.total : 0), cell: (pool) => <Usage pool={pool} /> },
+    { id: 'provisioned', title: 'Provisioned', width: '7rem', right: true, choice: 'shown', sort: (pool) => pool.status.provisioned ?? 0, cell: (pool) => (pool.status.provisioned == null ? <Dash /> : bytes(pool.status.provisioned)) },
     { id: 'nodes', title: 'Nodes', width: '7.5rem', choice: 'shown', cell: (pool) => <Reachability pool={pool} /> },
     { id: 'volumes', title: 'Volumes', width: '5rem', right: true, narrow: true, sort: count, cell: (pool) => (volumes ? count(pool) : <Dash />) },
-    ageColumn(),
+    { ...ageColumn<Pool>(), choice: 'hidden' },
     {
       id: 'actions', title: '', width: '5rem', narrow: true, right: true,
       cell: (pool) => (

@@ -6,7 +6,7 @@ const STEPS = 48
 
 /** The square root keeps moderate I/O visible beside a peak. */
 function Cell({ count, peak, title }: { count?: number; peak: number; title?: string }) {
-  if (count === undefined) return <span />
+  if (count === undefined) return <span className="h-4 rounded-xs border border-line opacity-40" />
   const share = count > 0 ? 12 + 88 * Math.sqrt(count / peak) : 0
   return <span title={title} className="h-4 rounded-xs" style={{ background: `color-mix(in oklab, var(--accent) ${share}%, var(--hover))` }} />
 }
@@ -35,12 +35,14 @@ function Row({ heat, peak }: { heat: VolumeHeat; peak: number }) {
 export function HeatMap({ rows }: { rows: VolumeHeat[] }) {
   const [first] = rows
   if (!first) return <p className="text-dim">No volume is selected.</p>
-  const peak = Math.max(1, ...rows.flatMap(({ operations, predicted }) => [...operations.slice(-STEPS), predicted / 2]))
+  const step = span(first.step * 1000)
+  if (rows.every(({ operations }) => operations.length === 0)) return <p className="text-dim">The I/O appears when the first step of {step} has ended.</p>
+  const peak = Math.max(0, ...rows.flatMap(({ operations, predicted }) => [...operations.slice(-STEPS), predicted / 2]))
   return (
     <div className="flex flex-col gap-1">
       {rows.map((heat) => <Row key={heat.volume.uid} heat={heat} peak={peak} />)}
       <p className="text-right text-xs text-dim">
-        Steps of {span(first.step * 1000)}, then the prediction ({first.method}). Full colour is {counted(Math.round(peak), 'operation')}.
+        Steps of {step}, then the prediction ({first.method}). {peak > 0 ? `Full colour is ${counted(Math.ceil(peak), 'operation')}.` : 'There was no I/O.'}
       </p>
     </div>
   )

@@ -20,6 +20,7 @@ export function PolicyDialog({ policy, onClose }: { policy?: TieringPolicy; onCl
         <>
           {!old && <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />}
           <TextField label="Labels" placeholder="class=general" hint="Of the volume or its VM; all volumes if empty" {...bind('selector', problem, 'spec.selector')} />
+          <TextField label="Projects" placeholder="All projects" {...bind('projects', problem, 'spec.projects')} />
           <TextField label="Pins" placeholder="hot:app=db" {...bind('pins', problem, 'spec.pins')} />
           <div className="grid grid-cols-2 gap-3">
             <TextField label="Low watermark (%)" placeholder="75" inputMode="numeric" {...bind('low_watermark', problem, 'spec.low_watermark')} />
@@ -30,6 +31,8 @@ export function PolicyDialog({ policy, onClose }: { policy?: TieringPolicy; onCl
             <TextField label="Idle after" placeholder="3d" {...bind('idle_after', problem, 'spec.idle_after')} />
             <TextField label="Time windows" placeholder="22:00-06:00" {...bind('windows', problem, 'spec.windows')} />
             <TextField label="Time zone" placeholder="UTC" {...bind('time_zone', problem, 'spec.time_zone')} />
+            <TextField label="Step" placeholder="1h" {...bind('step', problem, 'spec.step')} />
+            <TextField label="Bandwidth per second" placeholder="Unlimited" {...bind('bandwidth', problem, 'spec.bandwidth')} />
             <SelectField label="Archive to" options={choices(repositories, 'No archive')} {...bind('archive_to', problem, 'spec.archive_to')} />
             <TextField label="Archive after" placeholder="30d" {...bind('archive_after', problem, 'spec.archive_after')} />
           </div>

@@ -53,8 +53,8 @@ function Tiers({ report: { tiers, monthly_saving: saving } }: { report: TieringR
         label="Tiers" titles={['Tier', 'Space', 'Volumes', 'Monthly cost', 'Pools']}
         rows={tiers.map(({ tier, pools, capacity, free, volumes, used, monthly_cost: cost }) => [tier, [
           tier,
-          capacity > 0 ? <div key="space" className="min-w-48"><Meter label={`${tier} pools`} used={capacity - free} total={capacity} text={`${bytes(free)} free`} /></div> : '–',
-          `${volumes} with ${bytes(used)}`, cost?.toFixed(2) ?? '–', pools.join(', '),
+          capacity > 0 ? <div key="space" className="min-w-48 pr-6"><Meter label={`${bytes(capacity - free)} used`} used={capacity - free} total={capacity} text={`${bytes(free)} free`} /></div> : '–',
+          `${volumes} (${bytes(used)})`, cost?.toFixed(2) ?? '–', pools.join(', '),
         ]])}
       />
       <p className="mt-2 text-dim">

@@ -21,6 +21,7 @@ export function policyForm(policy?: TieringPolicy) {
     name: policy?.meta.name ?? '',
     apply: spec?.apply ?? false,
     selector: Object.entries(spec?.selector ?? {}).map(([key, value]) => `${key}=${value}`).join(', '),
+    projects: spec?.projects.join(', ') ?? '',
     pins: spec?.pins.map(({ tier, label, value }) => `${tier}:${label}=${value}`).join(', ') ?? '',
     windows: spec?.windows.map(({ from, to }) => `${from}-${to}`).join(', ') ?? '',
     time_zone: spec?.time_zone ?? '',
@@ -30,6 +31,8 @@ export function policyForm(policy?: TieringPolicy) {
     daily_budget: spec ? bytesFlag(spec.daily_budget) : '',
     min_stay: spec ? duration(spec.min_stay) : '',
     idle_after: spec ? duration(spec.idle_after) : '',
+    step: spec ? duration(spec.step) : '',
+    bandwidth: spec?.bandwidth ? bytesFlag(spec.bandwidth) : '',
     archive_to: spec?.archive_to ?? '',
     archive_after: spec ? duration(spec.archive_after) : '',
   }
@@ -51,6 +54,7 @@ export function policySpec(form: PolicyForm, old?: TieringPolicy): Record<string
   const spec = {
     apply: form.apply,
     selector: Object.fromEntries([...removed, ...matches('selector', form.selector, /^([^=]+)=(.*)$/, 'class=general')]) as object,
+    projects: items(form.projects),
     pins: matches('pins', form.pins, /^(hot|warm|cold):([^=]+)=(.*)$/, 'hot:app=db').map(([tier, label, value]) => ({ tier, label, value })),
     windows: matches('windows', form.windows, /^(\d\d:\d\d)-(\d\d:\d\d)$/, '22:00-06:00').map(([from, to]) => ({ from, to })),
     time_zone: form.time_zone.trim() || undefined,
@@ -60,16 +64,19 @@ export function policySpec(form: PolicyForm, old?: TieringPolicy): Record<string
     daily_budget: quantityField('spec.daily_budget', form.daily_budget, 'storage'),
     min_stay: quantityField('spec.min_stay', form.min_stay, 'duration'),
     idle_after: quantityField('spec.idle_after', form.idle_after, 'duration'),
+    step: quantityField('spec.step', form.step, 'duration'),
+    bandwidth: quantityField('spec.bandwidth', form.bandwidth, 'storage'),
     archive_to: form.archive_to || undefined,
     archive_after: quantityField('spec.archive_after', form.archive_after, 'duration'),
   }
   return old ? Object.fromEntries(Object.entries(spec).map(([key, value]) => [key, value ?? null])) : spec
 }
 
-export function policyCommand({ name, apply, selector, pins, windows, ...single }: PolicyForm): string {
+export function policyCommand({ name, apply, selector, projects, pins, windows, ...single }: PolicyForm): string {
   const flags = (flag: string, values: string[]): string[] => values.map((value) => `--${flag} ${shellQuote(value)}`)
   return [
     'novacron tiering policy create', name ? shellQuote(name) : 'NAME', ...flags('label', items(selector)), ...flags('pin', items(pins)), ...flags('window', items(windows)),
+    ...flags('projects', projects.trim() ? [items(projects).join(',')] : []),
     ...Object.entries(single).flatMap(([key, value]) => flags(key.replace('_', '-'), value ? [value] : [])), ...(apply ? ['--apply'] : []),
   ].join(' ')
 }
