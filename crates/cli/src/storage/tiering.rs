@@ -47,7 +47,12 @@ pub async fn run(session: &Session, command: TieringCommand) -> Result<()> {
         TieringCommand::Moves { policy } => {
             let found: Object<TieringPolicy> = session.get(&policy::NOUN, &policy).await?;
             let moves = &found.status.moves;
-            session.report(&table::lines(moves.iter().flat_map(format_move)), &json!(moves))
+            let listing = if moves.is_empty() {
+                format!("policy \"{policy}\" has not moved any volume")
+            } else {
+                table::lines(moves.iter().flat_map(format_move))
+            };
+            session.report(&listing, &json!(moves))
         }
     }
 }

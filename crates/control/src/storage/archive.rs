@@ -323,7 +323,12 @@ pub(crate) fn verdict(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
         let error = progress.and_then(|progress| progress.error.clone());
         return match error.or_else(|| status.data.as_ref()?.error.clone()) {
             _ if phase != Some(ArchivePhase::Recalling) => Verdict::Done,
-            Some(error) => Verdict::Failed(error.hint("the recall is retried")),
+            Some(error) => {
+                let message =
+                    format!("volume \"{}\" cannot be recalled: {}", volume.name(), error.message);
+                let hint = "the recall is retried; check the archive with `novacron backup verify`";
+                Verdict::Failed(Error::new(error.code, message).hint(hint))
+            }
             None => Verdict::Wait,
         };
     }
