@@ -83,6 +83,9 @@ impl Resource for Volume {
             volume_copy::require_no_copies(request.state, &mut txn, old)?;
         }
         check_limits(new.spec.limits.as_ref(), "spec.limits")?;
+        if old.spec.limits != new.spec.limits {
+            check_driver_applies_limits(request, &new)?;
+        }
         request.put_changed(&mut txn, old, &new, None)?;
         if old.spec.size == new.spec.size {
             return Ok(Admitted::done(txn));
@@ -199,6 +202,18 @@ const IOPS_MIN: u32 = 10;
 const IOPS_MAX: u32 = 1_000_000;
 const BANDWIDTH_MIN: Bytes = Bytes::mib(1);
 const BANDWIDTH_MAX: Bytes = Bytes::gib(1 << 10);
+
+fn check_driver_applies_limits(request: &Request<'_>, volume: &Object<Volume>) -> Result<()> {
+    let limits = volume.spec.limits.as_ref();
+    let is_limited = limits.is_some_and(|it| it.iops.is_some() || it.bandwidth.is_some());
+    match volume_copy::attached_vm(request.state, &request.project_ref()?, volume)? {
+        Some(vm) if is_limited && !vm.spec.driver.is_qemu() => {
+            let message = format!("driver {} does not support I/O limits", vm.spec.driver);
+            Err(Error::unsupported(message).at("spec.limits"))
+        }
+        _ => Ok(()),
+    }
+}
 
 fn check_limits(limits: Option<&IoLimits>, path: &str) -> Result<()> {
     let Some(IoLimits { iops, bandwidth }) = limits else { return Ok(()) };

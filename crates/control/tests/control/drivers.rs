@@ -83,6 +83,8 @@ fn a_container_mounts_only_new_raw_volumes() {
     }
     world.create::<Vm>("web", mounted("/srv")).unwrap();
     assert_eq!(world.get::<Volume>("web-data").spec.format, DiskFormat::Raw);
+    let limited = world.set::<Volume>("web-data", &json!({"limits": {"iops": 100}}));
+    assert_eq!(limited.unwrap_err().message, "driver containerd does not support I/O limits");
 }
 
 #[test]
