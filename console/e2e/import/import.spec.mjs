@@ -39,5 +39,6 @@ test('the plan is shown before any disk is chosen, and the VM keeps its MAC addr
   await button.click()
   await page.waitForURL(/\/vms\/old-db$/)
   const [{ spec }] = await server.list('vm')
-  assert.deepEqual([spec.disks[0].bus, spec.disks[0].image, spec.nics[0].mac], ['sata', 'old-db-root', '00:50:56:01:02:03'])
+  const volume = (await server.list('volume')).find(({ meta }) => meta.name === spec.disks[0].volume)
+  assert.deepEqual([spec.disks[0].bus, volume.spec.image, spec.nics[0].mac], ['sata', 'old-db-root', '00:50:56:01:02:03'])
 })
