@@ -9,20 +9,21 @@ import { errorAt, FormDialog } from '../../components/FormDialog'
 import { bytesFlag } from '../../components/format'
 import { quantityField } from '../../components/quantityField'
 
-export function ChangeButton({ volume }: { volume: Volume }) {
+/** Without `hasLimits`, which only QEMU applies, it changes just the size. */
+export function ChangeButton({ volume, hasLimits = true }: { volume: Volume; hasLimits?: boolean }) {
   const [open, setOpen] = useState(false)
   const { name } = volume.meta
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Change ${name}`} title="Size and limits" onClick={() => setOpen(true)}>
+      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Change ${name}`} title={hasLimits ? 'Size and limits' : 'Size'} onClick={() => setOpen(true)}>
         <SlidersHorizontal size={14} aria-hidden="true" />
       </button>
-      {open && <ChangeDialog volume={volume} onClose={() => setOpen(false)} />}
+      {open && <ChangeDialog volume={volume} hasLimits={hasLimits} onClose={() => setOpen(false)} />}
     </>
   )
 }
 
-function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
+function ChangeDialog({ volume, hasLimits, onClose }: { volume: Volume; hasLimits: boolean; onClose: () => void }) {
   const { size: had, limits } = volume.spec
   const now = bytesFlag(had)
   const [size, setSize] = useState(now)
@@ -49,7 +50,7 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
             hint={`Now ${now}; it can only grow, to a size or by one such as +10GiB. A running guest sees the new size immediately but must grow its own file system.`}
             onChange={(e) => setSize(e.target.value)}
           />
-          <div className="grid grid-cols-2 gap-3">
+          <div className={hasLimits ? 'grid grid-cols-2 gap-3' : 'hidden'}>
             <TextField label="IOPS limit" inputMode="numeric" placeholder="unlimited" value={iops} error={errorAt(problem, 'spec.limits.iops')} onChange={(e) => setIops(e.target.value)} />
             <TextField label="Throughput limit (bytes/s)" placeholder="unlimited" value={bandwidth} error={errorAt(problem, 'spec.limits.bandwidth')} hint="Such as 100MiB" onChange={(e) => setBandwidth(e.target.value)} />
           </div>
