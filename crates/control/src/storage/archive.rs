@@ -16,7 +16,7 @@ use novacron_model::storage::archive::{
 };
 use novacron_model::storage::volume::{DiskFormat, Location, VolumeState};
 use novacron_model::task::Action;
-use novacron_model::{BackupKey, Error, Name, Object, Pool, Result, Task, Vm, Volume, key};
+use novacron_model::{BackupKey, Error, Name, Node, Object, Pool, Result, Task, Vm, Volume, key};
 use novacron_store::version::TIERING;
 use novacron_store::{Key, Snapshot, Txn, object};
 
@@ -252,6 +252,16 @@ pub(crate) fn abandon(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) 
         txn.deletes.push(Key::from(key::section(&Subject::new(state, volume)?.key, ARCHIVE)));
     }
     Ok(())
+}
+
+/// Whether the volume's node may still delete the pool's copy. No other node may recall the volume
+/// into a shared pool meanwhile, because that deletion would remove the recalled file.
+pub(super) fn is_being_released(state: &Snapshot, volume: &Object<Volume>) -> bool {
+    let status = &volume.status;
+    let is_member = |location: &Location| {
+        state.get(&key::object::<Node>(None, location.node.as_str())).is_some()
+    };
+    status.is_archived() && !status.is_released() && status.location.as_ref().is_some_and(is_member)
 }
 
 /// Assigns a released volume to the node that will recall it.

@@ -365,6 +365,8 @@ pub(crate) fn assign_to_vm_node(
         format!("node \"{node}\" cannot use pool \"{}\"; {migrate}", pool.name())
     } else if volume.status.is_released() {
         return super::archive::relocate(txn, state, volume_key, node);
+    } else if pool.spec.shared && super::archive::is_being_released(state, volume) {
+        format!("wait until node \"{current}\" has finished archiving it, or remove that node")
     } else if pool.spec.shared
         && matches!(volume.status.state, VolumeState::Ready | VolumeState::Archived)
     {
@@ -435,6 +437,9 @@ fn reassign(
     volume_key: &str,
     location: &Location,
 ) -> Result<Option<Txn>> {
+    if volume.meta.deleting.is_none() && super::archive::is_being_released(state, volume) {
+        return Ok(None);
+    }
     match storage_placement::shared(state, &volume.spec.pool)? {
         Some(pool) if volume.status.attachment.is_none() => {
             storage_placement::reassign(state, volume, volume_key, &pool, location)

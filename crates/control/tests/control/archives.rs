@@ -139,6 +139,32 @@ fn an_archived_volume_outlives_the_node_of_its_local_pool() {
 }
 
 #[test]
+fn an_archived_volume_stays_with_its_node_until_the_shared_copy_is_deleted() {
+    let mut world = Site::new(&[]).world;
+    world.create::<Pool>("nfs", json!({"path": "/srv/nfs", "shared": true})).unwrap();
+    let report_pool = |world: &mut World, node: &str, error: Option<&str>| {
+        let usage =
+            json!({"path": "/srv", "total": 1_u64 << 40, "free": 1_u64 << 40, "error": error});
+        let section = json!({"node": node, "usage": usage});
+        world.report(&world.key::<Pool>("nfs"), &format!("nodes/{node}"), &section);
+        world.run_control_loop();
+    };
+    let node = |world: &World| world.get::<Volume>(VOLUME).status.location.unwrap().node;
+    report_pool(&mut world, "n1", None);
+    world.create::<Volume>(VOLUME, json!({"size": 1 << 30, "pool": "nfs"})).unwrap();
+    world.run_event_driven();
+    let task = start(&mut world).unwrap();
+    report(&mut world, task, "stored", None);
+
+    world.add_node("n2", 8, Bytes::gib(8));
+    report_pool(&mut world, "n2", None);
+    report_pool(&mut world, "n1", Some("not responding"));
+    assert_eq!(node(&world).as_str(), "n1");
+    report(&mut world, task, "released", None);
+    assert_eq!(node(&world).as_str(), "n2");
+}
+
+#[test]
 fn volumes_in_use_or_with_snapshots_are_not_archived() {
     let mut world = Site::new(&["web"]).world;
     let mut running = world.fork();
