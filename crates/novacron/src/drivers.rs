@@ -72,7 +72,13 @@ pub async fn open(
         Err(error) if drivers.others.is_empty() => {
             return Err(error).context("`novacron doctor` says what to install");
         }
-        Err(error) => remarks.push(format!("runs no QEMU VMs: {}", error.message)),
+        Err(error) => {
+            remarks.push(format!("runs no QEMU VMs: {}", error.message));
+            if !config.qemu.own_users {
+                // Guests that an earlier daemon started may still run as root.
+                drivers.guest_user = None;
+            }
+        }
     }
     Ok(drivers)
 }
