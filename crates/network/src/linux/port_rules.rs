@@ -108,7 +108,7 @@ fn dispatch(network: &NetworkConfig) -> [Definition; 3] {
         rules
     };
     let incoming = by_port("iifname", from_uplink, "spoof");
-    // VXLAN would look up a route for each marked packet, and by the node's rules for that mark.
+    // Clear the mark, or VXLAN would look up a route per packet, using the node's rules for it.
     let outgoing = by_port("oifname", "meta mark set 0 accept", "to");
     let mut bridged = vec![format!("meta l4proto != tcp iifname != \"{uplink}\" jump rogue")];
     bridged.extend(outgoing.clone());

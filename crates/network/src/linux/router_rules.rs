@@ -26,7 +26,7 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<Definit
     );
     // Other sources would leave with the router's address, which the node trusts for DNS queries.
     let (first, last) = (subnet.nth_v4(2), subnet.nth_v4(subnet.size() - 2));
-    // Invalid packets are not translated, nor are connections that began on another way out.
+    // Invalid packets are not translated, nor are connections that began on another interface.
     let mut forward = lines(&format!(
         "{MARK_FORWARDED}
          oifname up0 meta nfproto ipv4 ct state {{ invalid, untracked }} drop

@@ -99,7 +99,8 @@ fn register_waker(connection: &Connection, context: &Context<'_>) {
 }
 
 /// Serves requests until the connection ends, or returns it without its buffers once it has been
-/// idle for a while. A connection that `is_new` does not wait, because many are never used again.
+/// idle for a while. With `is_new` it is returned as soon as it is idle, because many connections
+/// are never used again.
 pub(super) async fn serve_http1(mut client: Client, is_new: bool) -> Option<Client> {
     let service = Service::new(&client)?;
     let (session, connection) = (service.0.clone(), client.inner.connection.clone());

@@ -20,7 +20,7 @@ pub(super) struct GlobalObjects {
     pub objects: BTreeSet<Key>,
     /// One node per hardware class.
     pub nodes: BTreeMap<HardwareClass, Key>,
-    /// One managed network. Its number tells a worker that other nodes accept VXLAN from it.
+    /// One managed network. It indicates to a worker that other nodes accept VXLAN from it.
     pub managed_network: Option<Key>,
 }
 

@@ -1,4 +1,5 @@
-//! Keeps a registry that a user has named from directing the daemon to the node's own services.
+//! Keeps a registry that a user has named from directing the daemon to loopback, link-local or
+//! metadata addresses.
 //!
 //! Every request, also after a redirect or to a token service, needs verified TLS and an allowed
 //! address. The registries that the node's settings list are exempt.
