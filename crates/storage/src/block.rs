@@ -137,7 +137,7 @@ impl BlockPool {
         self.activate(&self.name(uid)).await
     }
 
-    /// Fails if the storage system cannot tell.
+    /// Fails if the storage system cannot determine it.
     pub async fn exists(&self, uid: Uuid) -> Result<bool> {
         Ok(self.backend.activate(&self.name(uid)).await?.is_some())
     }
