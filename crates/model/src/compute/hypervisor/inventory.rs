@@ -37,7 +37,7 @@ pub enum HostState {
 pub struct VmInfo {
     /// The hypervisor's identifier in requests, such as `vm-42`.
     pub id: String,
-    /// Tells this VM from a later one that reuses `id`.
+    /// Distinguishes this VM from a later one that reuses `id`.
     pub uuid: String,
     pub name: String,
     /// The ID of its host.
