@@ -9311,7 +9311,7 @@ export interface components {
             power: components["schemas"]["RemotePowerState"];
             /** @description A template cannot run; VMs are cloned from it. */
             template?: boolean;
-            /** @description Tells this VM from a later one that reuses `id`. */
+            /** @description Distinguishes this VM from a later one that reuses `id`. */
             uuid: string;
         };
         /** @description Body of `rename`. */
