@@ -49,3 +49,10 @@ test('editing the environment leaves the other settings alone', async () => {
   await until('the change is stored', async () => (await read()).spec.container.env[0] === 'A=1')
   assert.deepEqual((await read()).spec.container.command, ['serve', '--verbose'])
 })
+
+test("a container's volume has no I/O limits", async () => {
+  await page.goto(`${server.base}/p/default/volumes`)
+  await page.getByRole('button', { name: 'Change web-data' }).click()
+  await page.getByLabel('Size', { exact: true }).waitFor()
+  await page.getByLabel('IOPS limit').waitFor({ state: 'hidden' })
+})

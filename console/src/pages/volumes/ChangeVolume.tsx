@@ -3,27 +3,35 @@ import { SlidersHorizontal } from 'lucide-react'
 import { useState } from 'react'
 import { patchVolume } from '../../api/actions'
 import { Problem } from '../../api/client'
+import { useList } from '../../api/queries'
 import type { Volume } from '../../api/types'
 import { TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
 import { bytesFlag } from '../../components/format'
 import { quantityField } from '../../components/quantityField'
+import { driverOf } from '../vm/driver'
 
-/** Without `hasLimits`, which only QEMU applies, it changes just the size. */
-export function ChangeButton({ volume, hasLimits = true }: { volume: Volume; hasLimits?: boolean }) {
+export function ChangeButton({ volume }: { volume: Volume }) {
   const [open, setOpen] = useState(false)
   const { name } = volume.meta
   return (
     <>
-      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Change ${name}`} title={hasLimits ? 'Size and limits' : 'Size'} onClick={() => setOpen(true)}>
+      <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Change ${name}`} title="Change" onClick={() => setOpen(true)}>
         <SlidersHorizontal size={14} aria-hidden="true" />
       </button>
-      {open && <ChangeDialog volume={volume} hasLimits={hasLimits} onClose={() => setOpen(false)} />}
+      {open && <ChangeDialog volume={volume} onClose={() => setOpen(false)} />}
     </>
   )
 }
 
-function ChangeDialog({ volume, hasLimits, onClose }: { volume: Volume; hasLimits: boolean; onClose: () => void }) {
+/** Only QEMU applies I/O limits. A detached volume can have them. */
+function useSupportsLimits({ meta, status }: Volume): boolean {
+  const vm = useList('vm', meta.project ?? 'default').data?.items.find((item) => item.meta.name === status.attachment?.vm)
+  return !vm || driverOf(vm) === 'qemu'
+}
+
+function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
+  const hasLimits = useSupportsLimits(volume)
   const { size: had, limits } = volume.spec
   const now = bytesFlag(had)
   const [size, setSize] = useState(now)

@@ -13,7 +13,7 @@ import { Panel } from '../../../components/Page'
 import { StateMark } from '../../../components/StateMark'
 import { BusField } from '../../volumes/BusField'
 import { ChangeButton } from '../../volumes/ChangeVolume'
-import { driverOf, supports } from '../driver'
+import { supports } from '../driver'
 
 export function Disks({ vm }: { vm: Vm }) {
   const [attaching, setAttaching] = useState(false)
@@ -64,7 +64,7 @@ function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][numb
       )}
       {volume && volume.status.state !== 'ready' && <StateMark state={volume.status.state} title={volume.status.reason} />}
       {disk.owned && <span className="chip">deleted with the VM</span>}
-      <span className="ml-auto">{volume && <ChangeButton volume={volume} hasLimits={driverOf(vm) === 'qemu'} />}</span>
+      <span className="ml-auto">{volume && <ChangeButton volume={volume} />}</span>
       {name && supports(vm, 'attach_volumes') && (
         <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Detach ${name}`} title="Detach" onClick={detachDisk}>
           <Unlink size={14} aria-hidden="true" />
