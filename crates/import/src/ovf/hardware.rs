@@ -51,14 +51,32 @@ pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definitio
             _ => vm.dropped(&slot, "this kind of device is not supported"),
         }
     }
-    let unattached =
-        package.disks.iter().enumerate().filter(|(index, _)| !attached.contains(index));
-    for (_, disk) in unattached.filter(|_| package.is_alone) {
-        add_disk(package, disk, disk.attribute("diskId").unwrap_or("disk"), "sata", vm)?;
+    if package.is_alone {
+        unattached_disks(package, &attached, vm)?;
     }
     if vm.memory == 0 {
         vm.memory = MEMORY_DEFAULT;
         vm.changed("memory", "not stated → 1 GiB");
+    }
+    Ok(())
+}
+
+/// Handles the disks that no item names. `attached` are the positions of the others.
+fn unattached_disks(
+    package: &Package<'_>,
+    attached: &BTreeSet<usize>,
+    vm: &mut Definition,
+) -> Result<()> {
+    let disks = package.disks.iter().enumerate().filter(|(index, _)| !attached.contains(index));
+    let disks = disks.map(|(_, disk)| (*disk, disk.attribute("diskId").unwrap_or("disk")));
+    // An appliance lists the disks of all its deployment options.
+    if package.configuration.is_some() && !attached.is_empty() {
+        vm.dropped_names("disks outside this configuration", disks.map(|(_, id)| id));
+        return Ok(());
+    }
+    for (disk, id) in disks {
+        add_disk(package, disk, id, "sata", vm)?;
+        vm.changed(id, "not attached → attached");
     }
     Ok(())
 }

@@ -199,3 +199,16 @@ fn ovf_disks_are_ordered_by_controller_and_address() {
     let sources: Vec<_> = disks.into_iter().filter_map(|disk| disk.source).collect();
     assert_eq!(sources, ["a", "b", "c"]);
 }
+
+#[test]
+fn the_disks_of_other_ovf_configurations_are_dropped() {
+    let text = OVF.replace(
+        "<o:Item><r:ElementName>Data",
+        "<o:Item o:configuration='large'><r:InstanceID>9</r:InstanceID><r:ElementName>Data",
+    );
+    assert_eq!(definition(&text).disks.len(), 2);
+    let small = Options { configuration: Some("small".to_owned()), ..Options::default() };
+    let vm = read(&text, &small).unwrap();
+    assert_eq!(vm.disks.len(), 1);
+    assert!(mentions(&vm, "disks outside this configuration", "data"));
+}
