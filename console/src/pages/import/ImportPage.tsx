@@ -13,7 +13,7 @@ import { DetailList, Page, Panel } from '../../components/Page'
 import { ProblemBox } from '../../components/Problem'
 import { Check, choices, Reason, Rows, useForm, useNames } from '../backups/parts'
 import { UploadProgress } from '../images/FileParts'
-import { matchingName, readDefinition, withExtents, type Definition } from './files'
+import { matchingName, readDefinition, requireDefaultDisks, withExtents, type Definition } from './files'
 import { createImported, importCommand, planImport, uploadDisk, type ImportForm, type Upload } from './importPlan'
 
 export function ImportPage() {
@@ -25,7 +25,12 @@ export function ImportPage() {
     queryKey: ['import-plan', project, chosen.id, values],
     queryFn: async ({ signal }) => {
       const definition = await readDefinition(chosen.files)
-      return { definition, plan: await planImport(project, definition.text, values, signal) }
+      const plan = await planImport(project, definition.text, values, signal)
+      if (definition.isArchive && values.configuration) {
+        const defaults = await planImport(project, definition.text, { ...values, configuration: '', networks: '' }, signal)
+        requireDefaultDisks(plan.disks, defaults.disks)
+      }
+      return { definition, plan }
     },
     enabled: chosen.files.length > 0, placeholderData: keepPreviousData, retry: false, gcTime: 0,
   })

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { asOneFile } from '../images/archive'
-import { matchingName, readDefinition, withExtents } from './files'
+import { matchingName, readDefinition, withExtents, requireDefaultDisks } from './files'
 
 test('the descriptor of an OVA is found behind a disk', async () => {
   const archive = asOneFile([new File(['disk'], 'a.vmdk'), new File(['<Envelope/>'], 'a.ovf')])
@@ -14,4 +14,10 @@ test('a volume matches its exported file, and a VMDK needs its extents', async (
   const disk = new File(['RW 8 VMFS "os-flat.vmdk"\n'], 'os.vmdk')
   await expect(withExtents(disk, [disk])).rejects.toThrow('os-flat.vmdk')
   expect((await withExtents(disk, [disk, new File([new Uint8Array(4096)], 'os-flat.vmdk')])).size).toBeGreaterThan(4096)
+})
+
+test('an OVA is refused with the disks of another deployment option', () => {
+  const defaults = [{ source: 'large.vmdk', size: 4 }]
+  expect(() => requireDefaultDisks([{ source: 'large.vmdk', size: 4 }], defaults)).not.toThrow()
+  expect(() => requireDefaultDisks([{ source: 'small.vmdk', size: 4 }], defaults)).toThrow('other disks')
 })

@@ -49,6 +49,14 @@ export async function readDefinition(files: File[]): Promise<Definition> {
   return { file, isArchive, text: await readText(isArchive ? await descriptorOf(file) : file) }
 }
 
+type PlannedDisk = { source?: string | null; size?: number | null }
+
+/** The image that an OVA becomes has only the disks of its default deployment option. */
+export function requireDefaultDisks(disks: PlannedDisk[], defaults: PlannedDisk[]): void {
+  const content = (list: PlannedDisk[]): string => JSON.stringify(list.map(({ source, size }) => [source, size]))
+  if (content(disks) !== content(defaults)) throw invalid('this deployment option has other disks than the default one; unpack the OVA and choose its files')
+}
+
 /** The name of the chosen file that matches a disk's file name; empty if there is none. */
 export function matchingName(files: File[], wanted: string | null | undefined): string {
   if (!wanted) return ''

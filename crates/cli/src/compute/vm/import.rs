@@ -208,6 +208,14 @@ fn uploads(
             return Err(Failure::usage("an OVA is imported as a whole")
                 .hint("unpack it with `tar xf`, and import its .ovf file"));
         }
+        if mapping.configuration.is_some()
+            && !files::are_default_disks(&definition.text, &plan.disks)
+        {
+            return Err(Failure::usage(
+                "this configuration has other disks than the OVA's default",
+            )
+            .hint("unpack the OVA with `tar xf`, and import its .ovf file"));
+        }
         let whole =
             Upload { source: Source::File(source.to_owned()), image: image.to_owned(), disk: None };
         return Ok(if plan.disks.is_empty() { Vec::new() } else { vec![whole] });

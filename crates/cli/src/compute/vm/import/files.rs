@@ -88,6 +88,18 @@ fn decode(bytes: &[u8]) -> Option<String> {
     (!text.contains('\0')).then(|| text.to_owned())
 }
 
+/// Whether these are the disks of the descriptor's default deployment option. The image that an OVA
+/// becomes has only those.
+pub fn are_default_disks(descriptor: &str, disks: &[ImportDisk]) -> bool {
+    let wanted = disks.iter().map(|disk| (disk.source.as_deref(), disk.size.map(|size| size.0)));
+    let wanted: Vec<_> = wanted.collect();
+    let Ok(vm) = novacron_import::read(descriptor, &novacron_import::Options::default()) else {
+        return false;
+    };
+    let found: Vec<_> = vm.disks.iter().map(|disk| (disk.source.as_deref(), disk.size)).collect();
+    found == wanted
+}
+
 /// The position and the file of each disk that has content. `given` are `DISK=PATH` options.
 pub fn locate(
     disks: &[ImportDisk],
@@ -172,6 +184,17 @@ mod tests {
         assert!(problem().contains("outside its directory"), "{}", problem());
         let given = [format!("root={}", other.display())];
         assert_eq!(locate(&disks, inside.path(), &given).unwrap(), [(0, other)]);
+    }
+
+    #[test]
+    fn the_disks_of_another_configuration_are_told_from_the_default_ones() {
+        let descriptor = "<Envelope><References><File id='a' href='a.vmdk'/></References>
+            <VirtualSystem id='vm'><VirtualHardwareSection><Item><ResourceType>17</ResourceType>
+            <HostResource>/file/a</HostResource></Item></VirtualHardwareSection></VirtualSystem>
+            </Envelope>";
+        assert!(are_default_disks(descriptor, &[disk("root", "a.vmdk", "a.vmdk")]));
+        assert!(!are_default_disks(descriptor, &[disk("root", "b.vmdk", "b.vmdk")]));
+        assert!(!are_default_disks(descriptor, &[]));
     }
 
     #[test]
