@@ -65,7 +65,7 @@ pub struct Definition {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disk {
-    /// `root` for the boot disk, otherwise `disk` and its position.
+    /// `root` for the boot disk, or in OVF for the first; otherwise `disk` and its position.
     pub name: String,
     /// Where the source has it, such as `scsi0:1` or `vda`.
     pub slot: String,
@@ -290,7 +290,9 @@ impl Definition {
 
     fn name_drives(&mut self) {
         let position = |slot: &String| self.disks.iter().position(|disk| disk.slot == *slot);
-        let root = self.boot.iter().find_map(position).unwrap_or(0);
+        // The first disk of the image that an OVA becomes is always `root`.
+        let is_ovf = self.format == Format::Ovf;
+        let root = if is_ovf { 0 } else { self.boot.iter().find_map(position).unwrap_or(0) };
         for (position, disk) in self.disks.iter_mut().enumerate() {
             disk.name =
                 if position == root { "root".to_owned() } else { format!("disk{position}") };

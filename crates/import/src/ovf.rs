@@ -48,8 +48,7 @@ pub fn read(envelope: &Element, options: &Options, vm: &mut Definition) -> Resul
     virtualbox_settings(system, vm);
     let properties = system.descendants("Property");
     vm.dropped_names("OVF properties", properties.iter().filter_map(|it| it.attribute("key")));
-    let sections =
-        ["EulaSection", "GuestCustomizationSection", "InstallSection", "BootOrderSection"];
+    let sections = ["EulaSection", "GuestCustomizationSection", "InstallSection"];
     vm.dropped_names("sections", sections.into_iter().filter(|it| system.child(it).is_some()));
     Ok(())
 }

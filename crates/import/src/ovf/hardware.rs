@@ -18,11 +18,13 @@ fn field<'a>(item: &Item<'a>, name: &str) -> Option<&'a str> {
 
 pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definition) -> Result<()> {
     let items = items(hardware, package.configuration)?;
-    let mut attached = BTreeSet::new();
+    let (mut attached, mut slots) = (BTreeSet::new(), BTreeMap::new());
     for position in device_order(&items) {
         let item = &items[position];
-        let label = ["ElementName", "Caption"].into_iter().find_map(|name| field(item, name));
-        let slot = label.map_or_else(|| format!("item {}", position + 1), printable);
+        let slot = slot_of(item, position, vm);
+        if let Some(id) = field(item, "InstanceID") {
+            slots.insert(id, slot.clone());
+        }
         let resource = field(item, "HostResource").and_then(|path| path.rsplit('/').next());
         let subtype = field(item, "ResourceSubType").unwrap_or_default();
         let disk = package
@@ -54,11 +56,31 @@ pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definitio
     if package.is_alone {
         unattached_disks(package, &attached, vm)?;
     }
+    boot_order(package.system, &slots, vm);
     if vm.memory == 0 {
         vm.memory = MEMORY_DEFAULT;
         vm.changed("memory", "not stated → 1 GiB");
     }
     Ok(())
+}
+
+/// The item's label. Labels may repeat, but the slot of a disk must identify it.
+fn slot_of(item: &Item<'_>, position: usize, vm: &Definition) -> String {
+    let label = ["ElementName", "Caption"].into_iter().find_map(|name| field(item, name));
+    let label = label.map(printable).filter(|it| vm.disks.iter().all(|disk| disk.slot != *it));
+    label.unwrap_or_else(|| format!("item {}", position + 1))
+}
+
+/// VMware writes one section for each boot device. `slots` are those of the items, by `InstanceID`.
+fn boot_order(system: &Element, slots: &BTreeMap<&str, String>, vm: &mut Definition) {
+    for section in system.named("BootOrderSection") {
+        let slot = section.attribute("instanceId").and_then(|id| slots.get(id));
+        match (slot, section.attribute("type").unwrap_or_default()) {
+            (Some(slot), _) => vm.boot.push(slot.clone()),
+            (None, "cdrom") => vm.boot.extend(vm.cdroms.iter().map(|drive| drive.slot.clone())),
+            (None, kind) => vm.boot.push(printable(kind)),
+        }
+    }
 }
 
 /// Handles the disks that no item names. `attached` are the positions of the others.

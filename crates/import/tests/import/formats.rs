@@ -212,3 +212,17 @@ fn the_disks_of_other_ovf_configurations_are_dropped() {
     assert_eq!(vm.disks.len(), 1);
     assert!(mentions(&vm, "disks outside this configuration", "data"));
 }
+
+#[test]
+fn an_ovf_descriptor_keeps_vmwares_boot_order_although_its_disks_have_one_label() {
+    let end = "<o:Item><r:ResourceType>15</r:ResourceType></o:Item></o:VirtualHardwareSection>
+        <o:BootOrderSection o:type='cdrom'/><o:BootOrderSection o:type='disk' o:instanceId='9'/>
+        <o:BootOrderSection o:type='net'/>";
+    let text = OVF.replace("</o:VirtualHardwareSection>", end);
+    let text =
+        text.replace("<r:ElementName>Data", "<r:InstanceID>9</r:InstanceID><r:ElementName>OS");
+    let vm = definition(&text);
+    assert_eq!(vm.boot, ["cdrom0", "disk1"]);
+    assert_eq!(vm.disks[0].name, "root");
+    assert!(mentions(&vm, "boot order", "net"));
+}
