@@ -41,6 +41,12 @@ pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definitio
                 attached.insert(index);
                 add_disk(package, package.disks[index], &slot, controller(item, &items), vm)?;
             }
+            ("17" | "31", None)
+                if resource.is_none() && field(item, "VirtualQuantity").is_some() =>
+            {
+                let size = quantity("the disk size", item, "byte")?;
+                vm.add_disk(&slot, controller(item, &items), None, Some(size));
+            }
             ("17" | "31", None) => {
                 let unknown = || Error::new(format!("\"{slot}\" names no disk of the descriptor"));
                 let file = resource.and_then(|id| href(package, id)).ok_or_else(unknown)?;
@@ -183,9 +189,14 @@ fn processors(item: &Item<'_>, vm: &mut Definition) -> Result<()> {
     Ok(())
 }
 
+/// An item's size in bytes.
+fn quantity(setting: &str, item: &Item<'_>, default_unit: &str) -> Result<u64> {
+    let unit = unit(field(item, "AllocationUnits").unwrap_or(default_unit))?;
+    bytes(setting, field(item, "VirtualQuantity").unwrap_or_default(), unit)
+}
+
 fn memory(item: &Item<'_>, vm: &mut Definition) -> Result<()> {
-    let unit = unit(field(item, "AllocationUnits").unwrap_or("megabytes"))?;
-    vm.memory = bytes("the memory size", field(item, "VirtualQuantity").unwrap_or_default(), unit)?;
+    vm.memory = quantity("the memory size", item, "megabytes")?;
     allocation("memory", item, vm);
     Ok(())
 }
@@ -288,7 +299,7 @@ fn inside_package(href: &str) -> Result<&str> {
     Ok(name)
 }
 
-/// The bytes in a unit such as `byte * 2^20` or `MegaBytes`.
+/// The bytes in a unit such as `byte * 2^20`, `byte*1024*1024` or `MegaBytes`.
 fn unit(text: &str) -> Result<u64> {
     let compact = text.to_ascii_lowercase().replace(' ', "");
     let factor = match compact.as_str() {
@@ -296,9 +307,11 @@ fn unit(text: &str) -> Result<u64> {
         "kilobytes" | "kb" | "kib" => Some(1 << 10),
         "megabytes" | "mb" | "mib" => Some(1 << 20),
         "gigabytes" | "gb" | "gib" => Some(1 << 30),
-        other => other.strip_prefix("byte*").and_then(|power| {
-            let (base, exponent) = power.split_once('^').unwrap_or((power, "1"));
-            base.parse::<u64>().ok()?.checked_pow(exponent.parse().ok()?)
+        other => other.strip_prefix("byte*").and_then(|powers| {
+            powers.split('*').try_fold(1_u64, |product, power| {
+                let (base, exponent) = power.split_once('^').unwrap_or((power, "1"));
+                product.checked_mul(base.parse::<u64>().ok()?.checked_pow(exponent.parse().ok()?)?)
+            })
         }),
     };
     let factor = factor.filter(|factor| *factor > 0);

@@ -226,3 +226,11 @@ fn an_ovf_descriptor_keeps_vmwares_boot_order_although_its_disks_have_one_label(
     assert_eq!(vm.disks[0].name, "root");
     assert!(mentions(&vm, "boot order", "net"));
 }
+
+#[test]
+fn an_ovf_item_with_only_a_size_is_an_empty_disk() {
+    let size = "<r:AllocationUnits>byte*1024*1024</r:AllocationUnits>
+        <r:VirtualQuantity>10</r:VirtualQuantity>";
+    let vm = definition(&OVF.replace("<r:HostResource>ovf:/disk/data</r:HostResource>", size));
+    assert_eq!((vm.disks[1].source.as_deref(), vm.disks[1].size), (None, Some(10 << 20)));
+}
