@@ -38,7 +38,7 @@ fn properties(value: &str) -> Settings<'_> {
 
 pub fn is_proxmox(text: &str) -> bool {
     let known = "memory cores sockets ostype scsihw smbios1 bootdisk boot bios vmgenid rootfs \
-                 scsi0 virtio0 sata0 ide0 net0";
+                 scsi0 virtio0 sata0 ide0 net0 machine agent vga";
     let mut keys = text.lines().filter_map(|line| Some(line.split_once(':')?.0.trim()));
     !text.contains('\0') && keys.any(|key| known.split(' ').any(|name| name == key))
 }
@@ -52,7 +52,10 @@ fn parse<'a>(text: &'a str, vm: &mut Definition) -> Result<Settings<'a>> {
         } else if line.is_empty() || !sections.is_empty() {
             // Not part of the current configuration.
         } else if let Some(comment) = line.strip_prefix('#') {
-            notes.push(unescape(comment, b'%'));
+            // A backup adds a map of its disks.
+            if !comment.starts_with("qmdump#") && !comment.starts_with("vzdump#") {
+                notes.push(unescape(comment, b'%'));
+            }
         } else {
             let invalid = || Error::new(format!("line {} is not KEY: VALUE", index + 1));
             let (key, value) = line.split_once(':').ok_or_else(invalid)?;

@@ -142,6 +142,9 @@ fn machine(settings: &mut Settings, vm: &mut Definition) -> Result<()> {
         vm.firmware = if is_secure { Firmware::UefiSecure } else { Firmware::Uefi };
     }
     vm.tpm = settings.take_device("vtpm").take_flag("present");
+    if settings.take("uuid.bios").is_some() {
+        vm.dropped("uuid.bios", "the VM gets a new UUID, which may affect licences and activation");
+    }
     // Nested virtualization needs the host's CPU features.
     vm.host_cpu = settings.take_flag("vhv.enable");
     Ok(())

@@ -234,3 +234,15 @@ fn an_ovf_item_with_only_a_size_is_an_empty_disk() {
     let vm = definition(&OVF.replace("<r:HostResource>ovf:/disk/data</r:HostResource>", size));
     assert_eq!((vm.disks[1].source.as_deref(), vm.disks[1].size), (None, Some(10 << 20)));
 }
+
+#[test]
+fn a_proxmox_configuration_from_a_backup_may_have_only_defaults() {
+    let vm = definition("#till\nmachine: q35\n#qmdump#map:scsi0:drive-scsi0:local:raw:\n");
+    assert_eq!((vm.notes.as_str(), vm.cpus, vm.memory), ("till", 1, 512 << 20));
+}
+
+#[test]
+fn the_uuid_of_a_vmx_is_reported_as_dropped() {
+    let vm = definition(&format!("{VMX}uuid.bios = \"56 4d\""));
+    assert!(mentions(&vm, "uuid.bios", "new UUID"));
+}

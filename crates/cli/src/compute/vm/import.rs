@@ -241,9 +241,7 @@ async fn delete_images(session: &Session, images: &[String]) {
 /// Imports a file as one image. The server fills in the rest of the VM's spec from that image.
 async fn import_bundle(session: &Session, args: &ImportArgs) -> Result<()> {
     if args.dry_run || args.mapping != MappingArgs::default() {
-        let message = format!("{} is not a VM definition or an uncompressed OVA file", args.source);
-        return Err(Failure::usage(message)
-            .hint("--dry-run and the options that map hardware need such a local file"));
+        return Err(files::not_a_definition(&args.source));
     }
     let image = args.image.as_deref().or(args.name.as_deref());
     let pool = args.pool.as_deref();

@@ -38,6 +38,16 @@ pub fn read_definition(path: &Path) -> Result<Option<Definition>> {
     read_file(path).map_err(unreadable)
 }
 
+/// Explains why a source for which [`read_definition`] found nothing has no dry run or mapping.
+pub fn not_a_definition(source: &str) -> Failure {
+    let is_path = source != "-" && !source.contains("://");
+    if is_path && !Path::new(source).exists() {
+        return Failure::usage(format!("{source} cannot be read: no such file"));
+    }
+    Failure::usage(format!("{source} is not a VM definition or an uncompressed OVA file"))
+        .hint("--dry-run and the options that map hardware need such a local file")
+}
+
 fn read_file(path: &Path) -> io::Result<Option<Definition>> {
     let (mut file, mut head) = (File::open(path)?, Vec::new());
     (&file).take(HEAD_BYTES).read_to_end(&mut head)?;
@@ -195,6 +205,14 @@ mod tests {
         assert!(are_default_disks(descriptor, &[disk("root", "a.vmdk", "a.vmdk")]));
         assert!(!are_default_disks(descriptor, &[disk("root", "b.vmdk", "b.vmdk")]));
         assert!(!are_default_disks(descriptor, &[]));
+    }
+
+    #[test]
+    fn a_missing_definition_is_reported_as_missing() {
+        let directory = tempfile::tempdir().unwrap();
+        let missing = directory.path().join("db.vmx");
+        assert!(not_a_definition(missing.to_str().unwrap()).message.contains("no such file"));
+        assert!(not_a_definition("-").message.contains("not a VM definition"));
     }
 
     #[test]
