@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use novacron_model::meta::check_labels;
 use novacron_model::request::Draft;
 use novacron_model::storage::tiering::{
-    DAY, MOVES_KEPT, TieringMove, TieringPolicySpec, TieringPolicyStatus,
+    DAY, MOVES_KEPT, TieringMove, TieringPin, TieringPolicySpec, TieringPolicyStatus,
 };
 use novacron_model::{
     Bytes, Error, Object, ObjectRef, Project, Repository, Result, Seconds, TieringPolicy, Time,
@@ -104,9 +104,15 @@ fn check_spec(spec: &TieringPolicySpec) -> Result<()> {
     let is_small = |bytes: Option<Bytes>| bytes.is_some_and(|bytes| bytes < Bytes::mib(1));
     let is_long = |time: Seconds| time.0 > 3650 * DAY.0;
     let (low, high) = (spec.low_watermark, spec.high_watermark);
+    let low_rule = format!("must be between 1 and the high watermark ({high}), but is {low}");
+    let is_contradicted = |pin: &TieringPin| {
+        let mut others = spec.pins.iter().filter(|other| other.tier != pin.tier);
+        others.any(|other| other.label == pin.label && other.value == pin.value)
+    };
+    let has_conflict = spec.pins.iter().take(32).any(is_contradicted);
     let problems = [
         ("high_watermark", !(1..=100).contains(&high), "must be between 1 and 100"),
-        ("low_watermark", !(1..=high).contains(&low), "must be between 1 and the high watermark"),
+        ("low_watermark", !(1..=high).contains(&low), low_rule.as_str()),
         ("hot_capacity", is_small(spec.hot_capacity), "must be at least 1 MiB"),
         ("daily_budget", is_small(Some(spec.daily_budget)), "must be at least 1 MiB"),
         ("bandwidth", is_small(spec.bandwidth), "must be at least 1 MiB per second"),
@@ -115,6 +121,7 @@ fn check_spec(spec: &TieringPolicySpec) -> Result<()> {
         ("archive_after", is_long(spec.archive_after), "must be at most 3650 days"),
         ("projects", spec.projects.len() > 64, "must have at most 64 entries"),
         ("pins", spec.pins.len() > 32, "must have at most 32 entries"),
+        ("pins", has_conflict, "must not keep the same label on two tiers"),
         ("windows", spec.windows.len() > 32, "must have at most 32 entries"),
         ("windows", spec.windows.iter().any(|it| it.from == it.to), "must not be empty periods"),
     ];

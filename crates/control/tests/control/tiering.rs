@@ -251,3 +251,14 @@ fn invalid_policies_are_rejected() {
         assert!(error_text(World::single().create::<TieringPolicy>("p", spec)).contains(field));
     }
 }
+
+#[test]
+fn contradictory_settings_are_explained() {
+    let pin = |tier: &str| json!({"label": "app", "value": "db", "tier": tier});
+    for (spec, expected) in [
+        (json!({"pins": [pin("hot"), pin("cold")]}), "two tiers"),
+        (json!({"high_watermark": 50}), "(50), but is 75"),
+    ] {
+        assert!(error_text(World::single().create::<TieringPolicy>("p", spec)).contains(expected));
+    }
+}

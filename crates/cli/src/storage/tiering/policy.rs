@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, WaitArgs, bandwidth, storage_size, typed};
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::resource_kind::ResourceKind;
 use crate::session::{Session, now};
 use crate::table::{Column, duration, lines, size, text};
@@ -179,6 +179,20 @@ impl PolicyArgs {
         }
         spec
     }
+
+    /// The merge patch that also resets the settings in `unset`.
+    fn patch(&self, unset: &[String]) -> Result<Value> {
+        let mut patch = self.spec();
+        for setting in unset {
+            let field = setting.replace('-', "_");
+            if !patch[&field].is_null() {
+                return Err(Failure::usage(format!("{setting} is both set and reset"))
+                    .hint(format!("a new value replaces the old one; omit --unset {setting}")));
+            }
+            patch[field] = Value::Null;
+        }
+        Ok(patch)
+    }
 }
 
 pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
@@ -191,13 +205,31 @@ pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
         PolicyCommand::List(args) => list::list(session, &NOUN, &args).await,
         PolicyCommand::Show { policy } => session.show(&NOUN, &policy).await,
         PolicyCommand::Set { args, unset } => {
-            let mut patch = args.spec();
-            for setting in unset {
-                patch[setting.replace('-', "_")] = Value::Null;
-            }
+            let patch = args.patch(&unset)?;
             set::set(session, &NOUN, &args.policy, &no_labels, patch).await
         }
         PolicyCommand::Edit { policy } => edit::edit(session, &NOUN, &policy).await,
         PolicyCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct SetCommand {
+        #[command(flatten)]
+        args: PolicyArgs,
+    }
+
+    #[test]
+    fn a_setting_cannot_be_both_set_and_reset() {
+        let args = SetCommand::parse_from(["set", "auto", "--hot-capacity", "1GiB"]).args;
+        let failure = args.patch(&["hot-capacity".to_owned()]).unwrap_err();
+        assert_eq!(failure.message, "hot-capacity is both set and reset");
+        assert_eq!(args.patch(&["pins".to_owned()]).unwrap().get("pins"), Some(&Value::Null));
     }
 }
