@@ -18,7 +18,8 @@ pub use column::{Column, labels};
 /// Maximum table width in terminal columns.
 pub const WIDTH: u16 = 100;
 
-/// A table of `objects`, at most [`WIDTH`] wide; cells that do not fit are cut with `…`.
+/// A table of `objects`, at most [`WIDTH`] wide; cells that do not fit are cut with `…`. A
+/// [`Column::below_row`] is never cut.
 pub fn list<T>(columns: &[Column<T>], objects: &[T], now: Time) -> String {
     render(columns, objects.iter().map(|object| cells(columns, object, now)))
 }
@@ -70,6 +71,7 @@ fn render<T>(columns: &[Column<T>], rows: impl Iterator<Item = Vec<String>>) -> 
             }
         }
     }
+    let notes = take_notes(&mut columns, &mut rows);
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_width(WIDTH);
     table.set_header(columns.iter().map(|column| column.title.to_uppercase()));
@@ -84,8 +86,23 @@ fn render<T>(columns: &[Column<T>], rows: impl Iterator<Item = Vec<String>>) -> 
             shown.set_cell_alignment(CellAlignment::Right);
         }
     }
-    let lines: Vec<String> = table.lines().map(|line| line.trim_end().to_owned()).collect();
+    let mut lines: Vec<String> = table.lines().map(|line| line.trim_end().to_owned()).collect();
+    // Each row has one line, but the header may have several.
+    for (line, note) in lines.iter_mut().rev().zip(notes.iter().rev()) {
+        line.push_str(note);
+    }
     lines.join("\n")
+}
+
+/// Removes the [`Column::below_row`], if there is one, and returns the text to append to each row.
+fn take_notes<T>(columns: &mut Vec<&Column<T>>, rows: &mut [Vec<String>]) -> Vec<String> {
+    let Some(n) = columns.iter().position(|column| column.below_row) else { return Vec::new() };
+    let title = columns.remove(n).title;
+    let note = |row: &mut Vec<String>| match row.remove(n).as_str() {
+        NONE | UNKNOWN => String::new(),
+        cell => format!("\n  {title}: {}", one_line(cell)),
+    };
+    rows.iter_mut().map(note).collect()
 }
 
 /// The detail view of one object, one field per line. Empty fields are omitted.
@@ -209,6 +226,17 @@ mod tests {
             a              1 GiB  60m  -
             a-longer-name    0 B  60m  a sentence that goes on and on and on and on, over and over, far beyon…"]]
         .assert_eq(&table);
+    }
+
+    #[test]
+    fn a_cell_below_its_row_is_not_cut() {
+        let columns: &[Column<Object<Volume>>] =
+            &[Column::NAME, Column::below_row("Error", |volume| text(&volume.status.reason))];
+        let mut volumes = objects();
+        volumes.reverse();
+        let reason = one_line(volumes[0].status.reason.as_deref().unwrap());
+        let expected = format!("NAME\na-longer-name\n  Error: {reason}\na");
+        assert_eq!(list(columns, &volumes, Time(0)), expected);
     }
 
     #[test]

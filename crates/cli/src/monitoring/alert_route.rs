@@ -50,7 +50,7 @@ impl Resource for AlertRoute {
         Column::new("Endpoint", |route| text(&route.status.endpoint)),
         Column::new("Scope", |route| text(&route.spec.scope)),
         Column::new("Last sent", |route| seconds(route.status.delivery.sent)),
-        Column::new("Error", |route| text(&route.status.delivery.error.as_deref().map(one_line))),
+        Column::below_row("Error", |route| text(&route.status.delivery.error)),
         Column::detail("To", |route| text(&route.spec.to)),
         Column::detail("Matches", |route| format_labels(&route.spec.matchers)),
         Column::detail("Minimum severity", |route| text(&route.spec.min_severity)),

@@ -11,6 +11,8 @@ pub struct Column<T> {
     pub(super) listed: bool,
     pub(super) detailed: bool,
     pub(super) right_aligned: bool,
+    /// In lists, the cell gets a line of its own below its row.
+    pub(super) below_row: bool,
     /// The column is omitted if all its cells have this value.
     pub(super) usual: Option<&'static str>,
 }
@@ -23,7 +25,15 @@ enum Cell<T> {
 
 impl<T> Column<T> {
     const fn of(title: &'static str, cell: Cell<T>) -> Self {
-        Self { title, cell, listed: true, detailed: true, right_aligned: false, usual: None }
+        Self {
+            title,
+            cell,
+            listed: true,
+            detailed: true,
+            right_aligned: false,
+            below_row: false,
+            usual: None,
+        }
     }
 
     /// A column shown in lists and in the detail view.
@@ -39,6 +49,12 @@ impl<T> Column<T> {
     /// Like [`Column::new`], but right-aligned in lists, for numbers and sizes.
     pub const fn number(title: &'static str, cell: fn(&T) -> String) -> Self {
         Self { right_aligned: true, ..Self::new(title, cell) }
+    }
+
+    /// Like [`Column::new`], for text that must not be cut. A list shows it below its row, and has
+    /// at most one such column.
+    pub const fn below_row(title: &'static str, cell: fn(&T) -> String) -> Self {
+        Self { below_row: true, ..Self::new(title, cell) }
     }
 
     /// Like [`Column::new`], for a cell that depends on the current time.
