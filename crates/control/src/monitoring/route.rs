@@ -1,5 +1,7 @@
 //! Admission of alert routes.
 
+use std::net::Ipv6Addr;
+
 use novacron_model::monitoring::alert_route::{AlertReceiver, AlertRouteSpec, AlertRouteStatus};
 use novacron_model::request::Draft;
 use novacron_model::text::excerpt;
@@ -92,11 +94,10 @@ fn endpoint(url: &str, receiver: AlertReceiver) -> Result<String> {
         return Err(Error::invalid("spec.url", "the URL must not contain a user or password")
             .hint("use the fields username and password"));
     }
-    let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
+    let parts = authority.rsplit_once(':').filter(|_| !authority.ends_with(']'));
+    let (host, port) = parts.map_or((authority, None), |(host, port)| (host, Some(port)));
     let is_valid = schemes.contains(&scheme.as_str())
-        && !authority.is_empty()
-        && !authority.starts_with(':')
-        && authority.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte))
+        && is_host(host)
         && port.is_none_or(|port| port.parse::<u16>().is_ok())
         && !url.contains(|c: char| c.is_whitespace() || c.is_control());
     if !is_valid {
@@ -104,6 +105,15 @@ fn endpoint(url: &str, receiver: AlertReceiver) -> Result<String> {
         return Err(Error::invalid("spec.url", "the receiver's URL is not valid").hint(hint));
     }
     Ok(format!("{scheme}://{authority}"))
+}
+
+/// Whether the text is a name, an IPv4 address, or an IPv6 address in brackets.
+fn is_host(text: &str) -> bool {
+    if let Some(address) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        return address.parse::<Ipv6Addr>().is_ok();
+    }
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    !text.is_empty() && text.bytes().all(is_allowed)
 }
 
 fn check(spec: &AlertRouteSpec) -> Result<()> {
@@ -147,6 +157,14 @@ fn check_mailbox(field: &str, address: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_ipv6_host_needs_both_brackets() {
+        assert!(endpoint("http://[fd00::1]/hook", AlertReceiver::Webhook).is_ok());
+        for bad in ["http://[fd00::1/a", "http://fd00::1:9093", "http://[name]", "http://:80"] {
+            assert!(endpoint(bad, AlertReceiver::Webhook).is_err(), "{bad}");
+        }
+    }
 
     #[test]
     fn the_endpoint_omits_the_secret_parts_of_a_url() {
