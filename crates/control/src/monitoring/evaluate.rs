@@ -81,6 +81,7 @@ pub fn apply(
     fresh_uid: &mut dyn FnMut() -> Uuid,
 ) -> Result<Txn> {
     let (mut txn, mut wanted) = (Txn::new(), wanted_alerts(rule, &outcome.findings));
+    let mut error = outcome.error.clone().or_else(|| merge_error(rule, outcome, &wanted));
     let stored = object::indexed::<Alert>(state, RULE_INDEX, &rule.meta.uid.to_string());
     // The number of unresolved alerts, in projects and for the cluster.
     let mut counts = [0; 2];
@@ -104,7 +105,7 @@ pub fn apply(
         counts[usize::from(alert.spec.scope == AlertScope::Cluster)] += 1;
     }
     let scope = Some(ProjectRef::of(state, rule)?.uid);
-    let (mut error, mut free) = (outcome.error.clone(), free_slots(state, rule, scope));
+    let mut free = free_slots(state, rule, scope);
     let silences = if wanted.is_empty() { Vec::new() } else { object::list(state, None) };
     for alert in wanted.into_values() {
         let count = &mut counts[usize::from(alert.spec.scope == AlertScope::Cluster)];
@@ -129,6 +130,18 @@ pub fn apply(
         object::put_section(&mut txn, state, &rule_key, "changed", &now, Vec::new())?;
     }
     Ok(txn)
+}
+
+/// The rule's error if several series of its query have become one alert.
+fn merge_error(
+    rule: &Object<AlertRule>,
+    outcome: &Outcome,
+    wanted: &BTreeMap<Identity, Wanted>,
+) -> Option<String> {
+    let alerts = wanted.values().filter(|alert| alert.spec.scope == rule.spec.scope).count();
+    let message = "several series share one alert, because they differ only in their metric name \
+                   or in a label that the rule sets; select one metric, or aggregate the query";
+    (!rule.spec.expr.is_empty() && alerts < outcome.findings.len()).then(|| message.to_owned())
 }
 
 /// Whether a firing alert whose condition has ended is within the rule's `keep_firing_for`.

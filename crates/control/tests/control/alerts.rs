@@ -121,6 +121,16 @@ fn two_leaders_cannot_raise_the_same_alert() {
 }
 
 #[test]
+fn a_rule_reports_series_that_share_one_alert() {
+    let mut world = world(json!({"expr": "x"}));
+    step(&mut world, 0, &["a", "a"]);
+    assert_eq!(states(&world), [AlertState::Firing]);
+    assert!(world.get::<AlertRule>("busy").status.error.unwrap().contains("share one alert"));
+    step(&mut world, 15, &["a", "b"]);
+    assert_eq!(world.get::<AlertRule>("busy").status.error, None);
+}
+
+#[test]
 fn a_rule_has_a_limited_number_of_alerts_which_end_with_it() {
     let mut world = world(json!({"expr": "x"}));
     let names: Vec<String> = (0..=ALERTS_MAX).map(|number| format!("vm-{number}")).collect();
