@@ -38,6 +38,16 @@ pub fn install() {
             metrics::Unit::Seconds,
             "Time until the response headers were ready."
         );
+        metrics::describe_histogram!(
+            "novacron_raft_commit_seconds",
+            metrics::Unit::Seconds,
+            "Time to commit through Raft."
+        );
+        metrics::describe_histogram!(
+            "novacron_scheduler_round_seconds",
+            metrics::Unit::Seconds,
+            "Duration of a round of the scheduler."
+        );
         Some(handle)
     });
 }

@@ -95,7 +95,12 @@ fn write_scrape(text: &mut String, scrape: &Scrape, vms: Option<&BTreeSet<&str>>
         if *name == REVISION || METRICS.iter().any(|metric| Some(metric.name) == suffix) {
             continue;
         }
-        head(text, name, family.metric_type.name(), family.help);
+        match histogram_of(scrape, name) {
+            // The families are sorted by name, so the buckets precede the count and the sum.
+            Some(base) if name.ends_with("_bucket") => head(text, base, "histogram", family.help),
+            Some(_) => {}
+            None => head(text, name, family.metric_type.name(), family.help),
+        }
         for series in &family.values {
             if let (Some(vms), Some(project), Some(vm)) =
                 (vms, series.label("project"), series.label("vm"))
@@ -111,6 +116,13 @@ fn write_scrape(text: &mut String, scrape: &Scrape, vms: Option<&BTreeSet<&str>>
             let _ = writeln!(text, "{name}{{{labels}}} {}", format_value(series.value));
         }
     }
+}
+
+/// The name of the histogram whose buckets, count or sum the metric `name` holds.
+fn histogram_of<'a>(scrape: &Scrape, name: &'a str) -> Option<&'a str> {
+    let (base, part) = name.rsplit_once('_')?;
+    let is_part = matches!(part, "bucket" | "count" | "sum");
+    (is_part && scrape.families.contains_key(format!("{base}_bucket").as_str())).then_some(base)
 }
 
 fn vm_labels(project: &str, vm: &str) -> String {
@@ -157,4 +169,23 @@ fn write_all(text: &mut String, prefix: &str, rows: &[Row]) {
 
 fn head(text: &mut String, name: &str, kind: &str, help: &str) {
     let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_of_a_histogram_share_one_type() {
+        let mut scrape = Scrape::default();
+        scrape.counter("a_seconds_sum", "Time.", &[], 2.0);
+        scrape.counter("a_seconds_count", "Time.", &[], 1.0);
+        scrape.counter("a_seconds_bucket", "Time.", &[("le", "+Inf")], 1.0);
+        scrape.gauge("b_count", "Items.", &[], 3.0);
+        let mut text = String::new();
+        write_scrape(&mut text, &scrape, None);
+        let types: Vec<&str> = text.lines().filter_map(|it| it.strip_prefix("# TYPE ")).collect();
+        assert_eq!(types, ["a_seconds histogram", "b_count gauge"]);
+        assert_eq!(text.lines().filter(|line| !line.starts_with('#')).count(), 4);
+    }
 }
