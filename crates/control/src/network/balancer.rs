@@ -122,6 +122,7 @@ fn admit(
     let (state, project) = (request.state, request.project_ref()?);
     let spec = &mut balancer.spec;
     spec.check()?;
+    check_routes(spec)?;
     spec.deny.retain(|denied| denied.until.is_none_or(|until| until > request.now));
     certificate::admit(request, spec, old.map_or(&[][..], |old| &old.spec.certificates))?;
     if let Some(node) = &spec.node
@@ -152,6 +153,30 @@ fn admit(
             .map_err(|error| error.at(format!("spec.listeners[{index}].port")))?;
     }
     Ok(rows)
+}
+
+/// Rejects routes that are well-formed but cannot do what they appear to.
+fn check_routes(spec: &LoadBalancerSpec) -> Result<()> {
+    for (index, route) in spec.routes.iter().enumerate() {
+        let path = route.path.as_deref().unwrap_or_default();
+        if path.contains(['?', '#']) || path.ends_with('*') {
+            let message = "a route's path cannot have a query, a fragment or a wildcard";
+            return Err(Error::invalid(format!("spec.routes[{index}].path"), message)
+                .hint("write a prefix: /api also matches /api/v1"));
+        }
+        let Some(redirect) = &route.redirect else { continue };
+        let location = &redirect.location;
+        // A client would read `example.com` as a path below the one that it requested.
+        if !(location.starts_with('/')
+            || location.starts_with("{path}")
+            || location.contains("://"))
+        {
+            let field = format!("spec.routes[{index}].redirect.location");
+            return Err(Error::invalid(field, "a redirect needs a URL or an absolute path")
+                .hint("write https://example.com{path} or /login"));
+        }
+    }
+    Ok(())
 }
 
 /// Holds the floating IP for `node`, if there is one. Returns the address to listen on.

@@ -203,6 +203,21 @@ fn a_spec_that_the_node_refuses_is_reverted() {
 }
 
 #[test]
+fn a_route_that_cannot_work_is_refused() {
+    let mut world = shop();
+    let mut set = |path: &str, location: &str| {
+        let routes = json!([{"path": path, "redirect": {"location": location}}]);
+        world.set::<LoadBalancer>("shop", &json!({"routes": routes}))
+    };
+    for path in ["/api/*", "/api?v=2", "/api#top"] {
+        assert!(error_text(set(path, "/new")).contains("spec.routes[0].path"), "{path}");
+    }
+    assert!(error_text(set("/api", "example.com")).contains("spec.routes[0].redirect.location"));
+    set("/api", "/new").unwrap();
+    set("/api", "https://example.com{path}").unwrap();
+}
+
+#[test]
 fn an_invalid_certificate_is_refused() {
     let mut world = shop();
     let change = json!({"certificates": [{"chain": "text", "key": "text"}]});
