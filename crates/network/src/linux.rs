@@ -28,8 +28,9 @@ mod port_rules;
 mod process;
 mod router_rules;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -66,7 +67,8 @@ impl LinuxNetworks {
         let tag = format!("{hash:08x}");
         let public_dir = Path::new("/run").join(format!("novacron-{tag}"));
         let host = Host::new(dir.join("host"), tag, guest_user, block_loopback);
-        let state = State { dir, public_dir, host, instances: BTreeMap::new() };
+        let state =
+            State { dir, public_dir, host, instances: BTreeMap::new(), refused: BTreeSet::new() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -111,7 +113,7 @@ impl NetworkDriver for LinuxNetworks {
         let state = Arc::clone(&self.state);
         let uids: Vec<Uuid> = desired.networks.iter().map(|network| network.uid).collect();
         let work =
-            move || state.lock().unwrap_or_else(PoisonError::into_inner).apply(&desired, repair);
+            move || state.lock().unwrap_or_else(PoisonError::into_inner).apply(desired, repair);
         tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
             let error = Error::internal(format!("the network driver failed: {error}"));
             let networks = uids.into_iter().map(|uid| (uid, error.clone())).collect();
@@ -126,6 +128,8 @@ struct State {
     public_dir: PathBuf,
     host: Host,
     instances: BTreeMap<Uuid, Instance>,
+    /// The floating IPs that are not in effect, because they are the node's own addresses.
+    refused: BTreeSet<Ipv4Addr>,
 }
 
 /// One network on this node.
@@ -136,7 +140,9 @@ struct Instance {
 }
 
 impl State {
-    fn apply(&mut self, desired: &NodeNetworks, repair: bool) -> Failures {
+    fn apply(&mut self, mut desired: NodeNetworks, repair: bool) -> Failures {
+        self.refuse_own_addresses(&mut desired);
+        let desired = &desired;
         let mut failures = Failures::default();
         for uid in self.existing() {
             if desired.networks.iter().all(|network| network.uid != uid)
@@ -155,6 +161,23 @@ impl State {
         }
         failures.host = protected.and_then(|()| self.host.apply_addresses(desired, repair)).err();
         failures
+    }
+
+    /// A floating IP on one of the node's own addresses would cut the node off. Admission knows
+    /// only advertised addresses, and a single node has none.
+    fn refuse_own_addresses(&mut self, desired: &mut NodeNetworks) {
+        let mut refused = host_rules::floating_addresses(desired);
+        if !refused.is_empty() {
+            // If `ip` fails here, adding the floating IPs fails too and reports the error.
+            let own = own_addresses().unwrap_or_default();
+            refused.retain(|address| own.contains(address));
+        }
+        for address in refused.difference(&self.refused) {
+            tracing::warn!(%address, "ignoring a floating IP that is an address of this node");
+        }
+        desired.floating.retain(|translation| !refused.contains(&translation.address));
+        desired.held.retain(|address, _| !refused.contains(address));
+        self.refused = refused;
     }
 
     fn require(protected: &Result<()>) -> Result<()> {

@@ -92,6 +92,25 @@ fn floating_ips_and_forwards_lead_to_their_vms() {
 }
 
 #[test]
+fn a_floating_ip_does_not_take_over_an_address_of_its_gateway() {
+    let mut site = site_with_network();
+    let web = site.guest("default", "web", "a", "");
+    serve(&web.netns, 80, "web");
+    let network = site.network_with_gateway();
+    let gateway = network["status"]["gateway"]["node"].as_str().unwrap();
+    site.lab().shell(gateway, "ip address add 10.89.0.250/32 dev lo").unwrap();
+    greet(site.lab().enter(gateway, || TcpListener::bind("10.89.0.250:80")).unwrap(), "node");
+    site.run("address-pool create own --range 10.89.0.250");
+    site.run("floating-ip create own --pool own");
+    site.run("floating-ip attach web own");
+    // A later floating IP works only after the gateway has seen the first.
+    let later = site.floating_ip("default", "web");
+    site.wait_for_greeting(OUTSIDE, later, 80);
+    let own = IpAddr::V4(Ipv4Addr::new(10, 89, 0, 250));
+    assert_eq!(site.wait_for_greeting(OUTSIDE, own, 80), "node sees 10.89.0.4");
+}
+
+#[test]
 fn traffic_outlives_daemons_and_the_gateway() {
     let mut site = site_with_network();
     let guests = ["a", "b", "c"].map(|node| (node, site.guest("default", node, node, "")));
