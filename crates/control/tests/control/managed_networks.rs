@@ -106,6 +106,17 @@ fn a_floating_ip_outlives_its_vm_and_keeps_its_pool() {
 }
 
 #[test]
+fn the_check_blocks_an_outside_client_whose_address_is_in_the_subnet() {
+    let mut world = world();
+    let range = json!({"ranges": [{"first": "192.0.2.10", "last": "192.0.2.10"}]});
+    world.create::<AddressPool>("lan", range).unwrap();
+    world.create::<Vm>("web", vm(json!({"ip": "10.10.0.5"}))).unwrap();
+    world.create::<FloatingIp>("web", json!({"vm": "web"})).unwrap();
+    let summary = verdict(&world, "10.10.0.6", "web", 80);
+    assert!(summary.contains("10.10.0.6 is inside the subnet of network \"app\""), "{summary}");
+}
+
+#[test]
 fn the_check_names_the_side_that_blocks() {
     let mut world = world();
     let rules = json!({"rules": [{"protocol": "tcp", "port": 5432, "group": "web"}]});

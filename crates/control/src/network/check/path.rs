@@ -179,12 +179,25 @@ impl Finder<'_> {
             let floating = object::indexed::<FloatingIp>(self.state, ATTACHED_INDEX, &uid);
             for floating in floating.iter().filter(|_| from.is_ipv4()) {
                 if let Some(traffic) = self.translate(floating, &target.vm) {
+                    if self.is_on_link(target, from) {
+                        return blocked(format!(
+                            "{from} is inside the subnet of network \"{}\", so the VM's replies \
+                             do not leave it",
+                            target.network
+                        ));
+                    }
                     let reason = format!("floating IP \"{}\" leads to the VM", floating.name());
                     return entered(target, traffic, reason);
                 }
             }
         }
         blocked(format!("no floating IP leads this traffic to VM \"{}\"", to.name()))
+    }
+
+    /// Whether the port's guest takes the address for a neighbour on its IPv4 subnet.
+    fn is_on_link(&self, port: &PortSpec, address: IpAddr) -> bool {
+        let subnet = self.network(&port.network).and_then(|network| network.spec.subnet);
+        subnet.is_some_and(|subnet| subnet.contains(address))
     }
 
     /// The traffic that reaches the VM through a floating IP, if any.
