@@ -119,7 +119,7 @@ impl ClientInfo {
     }
 
     /// The actor of a rejected sign-in.
-    pub fn nobody(self) -> Caller {
+    pub fn anonymous(self) -> Caller {
         self.named("nobody")
     }
 

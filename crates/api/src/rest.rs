@@ -107,10 +107,10 @@ fn resource(routes: Router<Arc<Api>>, row: Row) -> Router<Arc<Api>> {
 fn sessions() -> Router<Arc<Api>> {
     let factor = get(sessions::offer_second_factor).put(sessions::choose_second_factor);
     Router::new()
-        .route("/v1/session", get(sessions::show).post(sessions::open).delete(sessions::end))
+        .route("/v1/session", get(sessions::show).post(sessions::open).delete(sessions::sign_out))
         .route("/v1/session/refresh", post(sessions::renew))
         .route("/v1/session/providers", get(sessions::offer_providers))
-        .route("/v1/session/attempts", post(sessions::begin))
+        .route("/v1/session/attempts", post(sessions::start_sign_in))
         .route("/v1/session/password", post(sessions::change_password))
         .route("/v1/session/second-factor", factor)
         .route("/v1/sign-in-links", post(sessions::link))

@@ -148,7 +148,7 @@ impl Namespace {
         if let Some(manifest) = optional(self.manifest(&request.id).await)? {
             return request.existing(manifest);
         }
-        let mut session = Session::begin(self).await?;
+        let mut session = Session::start(self).await?;
         let index = Index::load(self, None).await?;
         let mut plans = Vec::new();
         for disk in &request.disks {

@@ -80,7 +80,7 @@ impl Namespace {
     /// Fails without deleting any pack if a backup object is damaged, because its chunks are then
     /// unknown; delete that backup first. In a full repository, a run does as much as fits.
     pub async fn prune(&self, options: &PruneOptions) -> Result<PruneReport> {
-        let session = Session::begin(self).await?;
+        let session = Session::start(self).await?;
         let (now, seen) = session.survey(options.lease_timeout).await?;
         self.delete_temporary_files(now, options.lease_timeout).await?;
         let marks = self.list_objects(MARKS).await?.into_iter();

@@ -29,7 +29,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub async fn begin(namespace: &Namespace) -> Result<Self> {
+    pub async fn start(namespace: &Namespace) -> Result<Self> {
         namespace.check_present().await?;
         let mut session = Self {
             id: random_name()?,

@@ -46,7 +46,7 @@ impl Namespace {
         if ids.is_empty() {
             return Ok(report);
         }
-        let mut session = Session::begin(target).await?;
+        let mut session = Session::start(target).await?;
         let mut copier = Copier::new(self, target, &session, transfer).await?;
         for id in ids {
             let object = match self.read_backup(&id).await {

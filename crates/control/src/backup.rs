@@ -72,7 +72,7 @@ impl Resource for Backup {
         let backup_key = store_key::object::<Self>(scope, backup.name());
         object::put_section(&mut txn, state, &backup_key, "source", &source, Vec::new())?;
         assign(&mut txn, state, &backup_key, node, running_rows(&project, &vm))?;
-        let task = task::begin(request, &mut txn, Action::Backup, &backup, 0)?;
+        let task = task::start(request, &mut txn, Action::Backup, &backup, 0)?;
         Ok(Admitted::task(txn, task))
     }
 
@@ -95,9 +95,9 @@ impl Resource for Backup {
             return Ok(Admitted::done(txn));
         }
         if old.meta.deleting.is_some() {
-            return task::find_or_begin(request, old, Action::Delete);
+            return task::find_or_start(request, old, Action::Delete);
         }
-        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+        let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
 }

@@ -87,7 +87,7 @@ pub fn train(request: &mut Request<'_>, model: &Object<Model>) -> Result<Admitte
         return Ok(Admitted::task(Txn::new(), open));
     }
     let mut txn = Txn::new();
-    let created = task::begin(request, &mut txn, Action::Train, model, 0)?;
+    let created = task::start(request, &mut txn, Action::Train, model, 0)?;
     Ok(Admitted::task(txn, created))
 }
 

@@ -55,18 +55,18 @@ pub(crate) struct Watched {
 }
 
 /// Creates a task for `target`, which must be the object as it will be after the transaction.
-pub(crate) fn begin<K: Kind>(
+pub(crate) fn start<K: Kind>(
     request: &mut Request<'_>,
     txn: &mut Txn,
     action: Action,
     target: &Object<K>,
     order: u64,
 ) -> Result<Uuid> {
-    begin_watching(request, txn, action, target, Watched { order, also: None })
+    start_watching(request, txn, action, target, Watched { order, also: None })
 }
 
-/// Like [`begin`], for a task that also watches another object.
-pub(crate) fn begin_watching<K: Kind>(
+/// Like [`start`], for a task that also watches another object.
+pub(crate) fn start_watching<K: Kind>(
     request: &mut Request<'_>,
     txn: &mut Txn,
     action: Action,
@@ -113,7 +113,7 @@ pub(crate) fn create(
 
 /// Handles a repeated request: returns the open task with nothing to commit, or creates a task if
 /// none is open.
-pub(crate) fn find_or_begin<K: Kind>(
+pub(crate) fn find_or_start<K: Kind>(
     request: &mut Request<'_>,
     target: &Object<K>,
     action: Action,
@@ -122,7 +122,7 @@ pub(crate) fn find_or_begin<K: Kind>(
         return Ok(Admitted::task(Txn::new(), task));
     }
     let mut txn = Txn { frees: true, ..Txn::new() };
-    let task = begin(request, &mut txn, action, target, 0)?;
+    let task = start(request, &mut txn, action, target, 0)?;
     Ok(Admitted::task(txn, task))
 }
 
@@ -189,7 +189,7 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
     if task.spec.action == Action::Drain {
         task.status.log = maintenance::log(state, &task.spec.target.name, now);
     }
-    let mut txn = end(state, &project, task_key, &task, &outcome)?;
+    let mut txn = finish(state, &project, task_key, &task, &outcome)?;
     if outcome.state == TaskState::Failed {
         cleanup::clear(state, &project, &task, now, &mut txn)?;
     }
@@ -200,7 +200,7 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
 }
 
 /// Ends a task and appends it to the history. `task` must be final except for its outcome.
-pub(crate) fn end(
+pub(crate) fn finish(
     state: &Snapshot,
     project: &ProjectRef,
     task_key: &str,
@@ -233,7 +233,7 @@ pub(crate) fn end(
 }
 
 /// Ends a migration's task. Only the migration planner knows the outcome.
-pub(crate) fn end_migration(
+pub(crate) fn finish_migration(
     state: &Snapshot,
     project: &ProjectRef,
     task: Uuid,
@@ -246,7 +246,7 @@ pub(crate) fn end_migration(
         return Ok(Txn::new());
     };
     task.status.migration = Some(migrated.clone());
-    let mut txn = end(state, project, &task_key, &task, outcome)?;
+    let mut txn = finish(state, project, &task_key, &task, outcome)?;
     note_migration(&mut txn, state, project, task.meta.uid, migrated)?;
     Ok(txn)
 }

@@ -134,7 +134,7 @@ async fn monitor_leases(leases: &Leases, store: &RaftStore) {
         if leases.is_current(store) {
             check_leases(leases, store).await;
         } else {
-            let started = begin_tenure(leases, store).await;
+            let started = start_tenure(leases, store).await;
             *leases.lock() =
                 started.map(|tenure| LeaseTable::new(tenure, leases.clocks.monotonic()));
         }
@@ -161,8 +161,8 @@ async fn check_leases(leases: &Leases, store: &RaftStore) {
     }
 }
 
-async fn begin_tenure(leases: &Leases, store: &RaftStore) -> Option<Revision> {
-    let txn = health::begin(leases.node_name.as_str(), leases.clocks.now());
+async fn start_tenure(leases: &Leases, store: &RaftStore) -> Option<Revision> {
+    let txn = health::start_tenure(leases.node_name.as_str(), leases.clocks.now());
     let txn = txn
         .inspect_err(|error| warn!(%error, "cannot record the start of the leader's tenure"))
         .ok()?;

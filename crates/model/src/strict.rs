@@ -19,7 +19,7 @@ pub fn decode<T: Serialize + DeserializeOwned>(mut sent: Value) -> Result<T> {
         let mut unknown = None;
         let tracked = serde_path_to_error::Deserializer::new(sent.clone(), &mut track);
         let decoded = serde_ignored::deserialize(tracked, |path| {
-            unknown.get_or_insert_with(|| indexed(&clean_path(&path.to_string())));
+            unknown.get_or_insert_with(|| bracket_indexes(&clean_path(&path.to_string())));
         });
         let message = match decoded {
             Ok(value) => break (value, unknown),
@@ -103,7 +103,7 @@ fn clean_path(path: &str) -> String {
 }
 
 /// `disks.1.size` → `disks[1].size`.
-fn indexed(path: &str) -> String {
+fn bracket_indexes(path: &str) -> String {
     let mut out = String::new();
     for part in path.split('.') {
         if !out.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()) {

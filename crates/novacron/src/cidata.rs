@@ -33,7 +33,7 @@ impl Cidata for CidataDisks {
             &guest.cloud_init,
             guest.password.as_deref(),
         )?;
-        std::fs::create_dir_all(&self.dir).map_err(|error| failed(&self.dir, &error))?;
+        std::fs::create_dir_all(&self.dir).map_err(|error| io_error(&self.dir, &error))?;
         cloud_init::write(&path, &disk)?;
         Ok(path)
     }
@@ -42,13 +42,13 @@ impl Cidata for CidataDisks {
         let path = self.path(uid);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(failed(&path, &error))
+                Err(io_error(&path, &error))
             }
             _ => Ok(()),
         }
     }
 }
 
-fn failed(path: &Path, error: &std::io::Error) -> Error {
+fn io_error(path: &Path, error: &std::io::Error) -> Error {
     Error::internal(format!("{}: {error}", path.display()))
 }

@@ -52,7 +52,7 @@ impl Catalogue {
 
     /// Resolves a catalogue entry to its download URL and the publisher's current checksum.
     pub async fn resolve(&self, name: &str) -> Result<Published> {
-        let entries = self.read().await.map_err(|error| unreached(name, error))?;
+        let entries = self.read().await.map_err(|error| fetch_error(name, error))?;
         let entry = entries.into_iter().find(|entry| entry.name == name).ok_or_else(|| {
             let mut error = Error::not_found("catalogue entry", name);
             error.field = Some("spec.source.catalogue".to_owned());
@@ -105,7 +105,7 @@ async fn locate(entry: &CatalogueEntry, url: &str, sums: Option<&str>) -> Result
 
 /// Fetches the checksum file `sums` and finds the checksum of the image at `url`.
 pub(crate) async fn fetch_sum(name: &str, url: &str, sums: &str) -> Result<Checksum> {
-    let text = fetch_text(sums, TEXT_MAX).await.map_err(|error| unreached(name, error))?;
+    let text = fetch_text(sums, TEXT_MAX).await.map_err(|error| fetch_error(name, error))?;
     published_sum(&text, url).ok_or_else(|| {
         Error::unavailable(format!("the publisher's checksums do not list {name}"))
             .hint("the file may have been renamed; a newer NovaCron may have the new URL")
@@ -128,7 +128,7 @@ pub fn cannot_reach(name: &str) -> Error {
     ))
 }
 
-fn unreached(name: &str, error: TextFetchError) -> Error {
+fn fetch_error(name: &str, error: TextFetchError) -> Error {
     match error {
         TextFetchError::Unreachable(host) => {
             tracing::warn!(host, "a source of the catalogue cannot be reached");

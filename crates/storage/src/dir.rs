@@ -130,7 +130,7 @@ impl DirPool {
 
     /// Creates a separate work directory for a volume. A `qemu-img` that briefly outlives a killed
     /// daemon then has nowhere to write once the directory has been cleaned up.
-    fn begin(&self, volume: Uuid) -> Result<WorkDir> {
+    fn create_work_dir(&self, volume: Uuid) -> Result<WorkDir> {
         // Use a unique name: a step of a cancelled attempt may still be running.
         WorkDir::new(self.inner.incoming.join(format!("{volume}-{}", Uuid::now_v7())))
     }
@@ -225,7 +225,7 @@ impl Pool for DirPool {
         if path.exists() {
             return Ok(path);
         }
-        let work_dir = self.begin(wanted.uid)?;
+        let work_dir = self.create_work_dir(wanted.uid)?;
         self.make_volume(wanted, &work_dir.file()).await?;
         work_dir.finish(path).await
     }
@@ -240,7 +240,7 @@ impl Pool for DirPool {
         if path.exists() {
             return Ok(path);
         }
-        let work_dir = self.begin(wanted.uid)?;
+        let work_dir = self.create_work_dir(wanted.uid)?;
         self.copy_volume(wanted, original, &work_dir.file(), progress).await?;
         work_dir.finish(path).await
     }

@@ -273,7 +273,7 @@ impl QemuImg {
         command.args(args).env("LC_ALL", "C").kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         die_with(&mut command, getpid());
-        let mut child = command.spawn().map_err(|error| self.absent(&error))?;
+        let mut child = command.spawn().map_err(|error| self.spawn_error(&error))?;
         limits.apply_to(&child)?;
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let mut ignore_progress = |_| ();
@@ -294,7 +294,7 @@ impl QemuImg {
         }
     }
 
-    fn absent(&self, error: &std::io::Error) -> Error {
+    fn spawn_error(&self, error: &std::io::Error) -> Error {
         let program = self.program.display();
         Error::unsupported(format!("`{program}` cannot be run: {error}"))
             .hint("on Debian: apt install qemu-utils")

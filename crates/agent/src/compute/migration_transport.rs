@@ -151,7 +151,7 @@ struct TransferGuard {
 }
 
 impl TransferGuard {
-    fn begin(node: &Node, vm: Uuid, key: &Key) -> Self {
+    fn start(node: &Node, vm: Uuid, key: &Key) -> Self {
         let (transfers, actors) = (node.transfers.clone(), node.actors.clone());
         let (stop, shutdown) = (node.shutdown.child_token(), node.shutdown.clone());
         let number = {

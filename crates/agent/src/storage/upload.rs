@@ -74,7 +74,7 @@ pub(crate) async fn whole(
     length: Option<u64>,
     content: ByteStream,
 ) -> Result<()> {
-    let guard = UploadGuard::begin(node, image)?;
+    let guard = UploadGuard::start(node, image)?;
     let state = node.store.snapshot();
     let key = object_key_of(&state, image)?;
     check(&state, &key, image)?;
@@ -158,7 +158,7 @@ struct UploadGuard {
 }
 
 impl UploadGuard {
-    fn begin(node: &Arc<Node>, image: &Object<Image>) -> Result<Self> {
+    fn start(node: &Arc<Node>, image: &Object<Image>) -> Result<Self> {
         let uid = image.meta.uid;
         match node.uploads.lock().entry(uid) {
             MapEntry::Occupied(_) => {
@@ -177,7 +177,7 @@ impl UploadGuard {
         loop {
             // Subscribe before checking, so that no notification is missed.
             let ended = node.uploads.ended.notified();
-            match Self::begin(node, image) {
+            match Self::start(node, image) {
                 Ok(guard) => return Ok(guard),
                 Err(error) => {
                     node.uploads.cancel(image.meta.uid);

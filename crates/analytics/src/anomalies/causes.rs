@@ -153,7 +153,7 @@ impl Investigation<'_> {
                 Source::Series(index) => {
                     let (vm, kind) = &owners[index];
                     let clause = kind.clause.replace("{}", &kind.unit.format(cause.after));
-                    (Some(vm.clone()), format!("{} {clause}", name_beside(vm, subject)))
+                    (Some(vm.clone()), format!("{} {clause}", relative_name(vm, subject)))
                 }
             };
             AnomalyCause { object, text: text.chars().take(200).collect(), score: cause.score }
@@ -192,7 +192,7 @@ impl Investigation<'_> {
 }
 
 /// A VM's name, with its project unless that is the subject's.
-fn name_beside(vm: &ObjectRef, subject: &ObjectRef) -> String {
+fn relative_name(vm: &ObjectRef, subject: &ObjectRef) -> String {
     match &vm.project {
         Some(project) if vm.project != subject.project => {
             format!("{} (project {project})", vm.name)

@@ -2,7 +2,7 @@
 //! browsers (RFC 6749, 7636), and the device flow for other clients (RFC 8628).
 //!
 //! ```text
-//!  begin ─▶ attempt, kept by the client ─────────────┐
+//!  start ─▶ attempt, kept by the client ─────────────┐
 //!     └───▶ the user agrees at the provider ─▶ code ─┴▶ finish ─▶ the provider's tokens ─▶ oidc, github ─▶ session
 //! ```
 //!
@@ -50,7 +50,7 @@ pub fn redirect_uri(api: &Api, provider: &str) -> String {
     format!("{}/signin/{provider}", api.base_url)
 }
 
-pub async fn begin(
+pub async fn start(
     api: &Api,
     client_info: ClientInfo,
     input: &BeginSignIn,
@@ -92,7 +92,7 @@ pub(super) async fn finish(
     };
     result.inspect_err(|api_error| {
         if matches!(api_error.error.code, Code::Unauthenticated | Code::Denied) {
-            audit::denied(&client_info.nobody(), "user.sign-in");
+            audit::denied(&client_info.anonymous(), "user.sign-in");
         }
     })
 }
@@ -124,7 +124,7 @@ async fn open_session(
     if !sign_in::is_allowed(provider, profile) {
         commit::admitted(
             api,
-            &client_info.nobody(),
+            &client_info.anonymous(),
             AuditedAction::on::<User>("refuse", ""),
             None,
             |request| Ok((sign_in::deny_sign_in(request, provider, profile)?, ())),

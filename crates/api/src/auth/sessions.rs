@@ -60,7 +60,7 @@ pub fn describe(api: &Api, caller: &Caller) -> Session {
 pub async fn renew(api: &Api, client_info: ClientInfo, refresh: &str) -> ApiResult<Granted> {
     let verified = session_tokens::verify_refresh(&keys::current(api)?, refresh);
     let (name, number) = verified.ok_or_else(ApiError::unauthenticated)?;
-    let caller = client_info.nobody();
+    let caller = client_info.anonymous();
     let audited = AuditedAction::on::<Token>("renew", &name);
     let renewed = commit::admitted(api, &caller, audited, None, |request| {
         Ok(session::renew(request, &name, number)?)

@@ -187,7 +187,7 @@ async fn record_failure(
     for source in [client_info.source(), name].into_iter().flatten() {
         api.attempts.failed(source, now);
     }
-    let (caller, audited) = (client_info.nobody(), AuditedAction::on::<User>("refuse", ""));
+    let (caller, audited) = (client_info.anonymous(), AuditedAction::on::<User>("refuse", ""));
     let recorded = commit::admitted(api, &caller, audited, None, |request| {
         Ok((refuse(request, account, client_info.address)?, ()))
     });

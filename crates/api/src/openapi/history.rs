@@ -32,7 +32,7 @@ pub(crate) fn page(stream: Stream) -> &'static str {
     }
 }
 
-fn about(stream: Stream) -> &'static str {
+fn stream_summary(stream: Stream) -> &'static str {
     match stream {
         Stream::Audit => "Lists audit log entries, newest first.",
         Stream::Events => "Lists events, newest first, including those too old for `/v1/events`.",
@@ -45,7 +45,7 @@ fn list(stream: Stream, id: &str) -> Operation {
     let text = json!({ "type": "string" });
     let object = json!({ "type": "string", "pattern": "^[a-z-]+/[a-z0-9.-]+$" });
     let time = json!({ "type": "string", "format": "date-time" });
-    paging(Operation::new("history", id, about(stream)))
+    paging(Operation::new("history", id, stream_summary(stream)))
         .query("object", &object, "Only entries about this object (`vm/web`).")
         .query("actor", &text, "Only entries by this actor (`ana`, `token ci`).")
         .query("action", &text, "Only this action (`vm.delete`; for events, `vm.deleted`).")

@@ -35,7 +35,7 @@ pub(super) fn collection(row: &Row) -> String {
 }
 
 /// `join-token` → `join_token`, as identifiers are written.
-fn snake(name: &str) -> String {
+fn snake_case(name: &str) -> String {
     name.replace('-', "_")
 }
 
@@ -46,7 +46,7 @@ fn spaced(name: &str) -> String {
 
 fn list(row: &Row) -> Operation {
     let page = format!("{}Page", object_name(row.kind));
-    let id = format!("list_{}", snake(row.plural));
+    let id = format!("list_{}", snake_case(row.plural));
     let content = [
         ("application/json", schema_ref(&page)),
         ("text/event-stream", json!({ "type": "string" })),
@@ -92,7 +92,7 @@ pub(super) fn paging(operation: Operation) -> Operation {
 
 fn get(row: &Row) -> Operation {
     let name = object_name(row.kind);
-    let id = format!("get_{}", snake(row.kind));
+    let id = format!("get_{}", snake_case(row.kind));
     Operation::new(row.plural, &id, &format!("Shows one {}.", key::display_kind(row.kind)))
         .consistent()
         .response_with(200, "The object.", &[("application/json", schema_ref(&name))], &[ETAG])
@@ -114,7 +114,7 @@ fn create(row: &Row) -> Operation {
     let created_schema = created_name(row.kind);
     // Fails on a server that other nodes cannot join.
     let extra: &[u16] = if row.kind == JoinToken::KIND { &[501] } else { &[] };
-    let id = format!("create_{}", snake(row.kind));
+    let id = format!("create_{}", snake_case(row.kind));
     let mut operation = Operation::new(row.plural, &id, &format!("Creates {}.", with_article(row)));
     if row.can_preview_create() {
         operation = dry_run(operation).json_response(200, "With `dry_run`: the object.", &name);
@@ -139,7 +139,7 @@ fn create(row: &Row) -> Operation {
 fn patch(row: &Row) -> Operation {
     let name = object_name(row.kind);
     let body = schema_ref(&patch_name(&name));
-    let id = format!("patch_{}", snake(row.kind));
+    let id = format!("patch_{}", snake_case(row.kind));
     dry_run(if_match(Operation::new(row.plural, &id, &format!("Updates {}.", with_article(row)))))
         .describe("The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.")
         .body(true, &[("application/merge-patch+json", body.clone()), ("application/json", body)])
@@ -169,7 +169,7 @@ fn if_match(operation: Operation) -> Operation {
 }
 
 fn delete(row: &Row) -> Operation {
-    let id = format!("delete_{}", snake(row.kind));
+    let id = format!("delete_{}", snake_case(row.kind));
     let operation =
         if_match(Operation::new(row.plural, &id, &format!("Deletes {}.", with_article(row))))
             .query("force", &json!({ "type": "boolean" }), "Force off and delete a running VM.")
@@ -188,7 +188,7 @@ fn delete(row: &Row) -> Operation {
 }
 
 fn verb(row: &Row, verb: &Verb) -> Operation {
-    let id = format!("{}_{}", snake(verb.name), snake(row.kind));
+    let id = format!("{}_{}", snake_case(verb.name), snake_case(row.kind));
     let mut operation = Operation::new(row.plural, &id, verb.summary);
     if let Some(body) = verb.body {
         operation = operation.json_body(body.required, &(body.name)());

@@ -41,13 +41,13 @@ pub async fn offer_providers(State(api): State<Arc<Api>>) -> ApiResult<Response>
     Ok(Json(providers::offered(&api)).into_response())
 }
 
-pub async fn begin(
+pub async fn start_sign_in(
     State(api): State<Arc<Api>>,
     Extension(client_info): Extension<ClientInfo>,
     body: Payload,
 ) -> ApiResult<Response> {
     require_ready(&api)?;
-    Ok(private(Json(providers::begin(&api, client_info, &body.into()?).await?).into_response()))
+    Ok(uncacheable(Json(providers::start(&api, client_info, &body.into()?).await?).into_response()))
 }
 
 /// Browsers send a cookie and no body.
@@ -69,7 +69,7 @@ pub async fn renew(
     session_response(StatusCode::OK, granted, tokens, client_info)
 }
 
-pub async fn end(
+pub async fn sign_out(
     Extension(client_info): Extension<ClientInfo>,
     call: RequestContext,
 ) -> ApiResult<Response> {
@@ -96,7 +96,7 @@ fn session_response(
     let Granted { mut session, tokens: issued } = granted;
     if tokens {
         session.tokens = Some(issued);
-        return Ok(private((status, Json(session)).into_response()));
+        return Ok(uncacheable((status, Json(session)).into_response()));
     }
     let mut response = (status, Json(session)).into_response();
     set_cookies(&mut response, sessions::cookies(Some(&issued), client_info.tls))?;
@@ -114,7 +114,7 @@ fn set_cookies(response: &mut Response, lines: [String; 2]) -> ApiResult<()> {
 }
 
 /// Marks a response as not cacheable.
-fn private(mut response: Response) -> Response {
+fn uncacheable(mut response: Response) -> Response {
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
@@ -122,7 +122,7 @@ fn private(mut response: Response) -> Response {
 pub async fn link(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     let link = links::sign_in(&call.api, &call.caller).await?;
-    Ok(private((StatusCode::CREATED, Json(link)).into_response()))
+    Ok(uncacheable((StatusCode::CREATED, Json(link)).into_response()))
 }
 
 pub async fn change_password(call: RequestContext, body: Payload) -> ApiResult<StatusCode> {
@@ -135,11 +135,11 @@ pub async fn offer_second_factor(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     call.accepts("application/json")?;
     let offer = account::offer_second_factor(&call.api, &call.caller)?;
-    Ok(private(Json(offer).into_response()))
+    Ok(uncacheable(Json(offer).into_response()))
 }
 
 pub async fn choose_second_factor(call: RequestContext, body: Payload) -> ApiResult<Response> {
     call.params(&[])?;
     let codes = account::choose_second_factor(&call.api, &call.caller, body.into()?).await?;
-    Ok(private(Json(codes).into_response()))
+    Ok(uncacheable(Json(codes).into_response()))
 }

@@ -54,8 +54,8 @@ pub fn with_min_rate(mut content: ByteStream) -> ByteStream {
         while let Some(chunk) = content.next().await {
             let size = chunk.as_ref().map_or(0, |bytes| bytes.len() as u64);
             let started = Instant::now();
-            match timeout(rate.left(), reader.send(chunk)).await {
-                Ok(Ok(())) => rate.took(size, started.elapsed()),
+            match timeout(rate.time_left(), reader.send(chunk)).await {
+                Ok(Ok(())) => rate.record_read(size, started.elapsed()),
                 Ok(Err(_)) => return,
                 Err(_) => return tracing::info!("download aborted: the client stopped reading"),
             }
@@ -73,11 +73,11 @@ struct MinRate {
 
 impl MinRate {
     /// The remaining time to wait for the reader.
-    fn left(&self) -> Duration {
+    fn time_left(&self) -> Duration {
         READ_WINDOW.saturating_sub(self.waited)
     }
 
-    fn took(&mut self, size: u64, waited: Duration) {
+    fn record_read(&mut self, size: u64, waited: Duration) {
         self.taken += size;
         self.waited += waited;
         if self.taken >= READ_MIN_BYTES {

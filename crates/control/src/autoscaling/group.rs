@@ -57,10 +57,10 @@ impl Resource for ScalingGroup {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         if old.meta.deleting.is_some() {
-            return task::find_or_begin(request, old, Action::Delete);
+            return task::find_or_start(request, old, Action::Delete);
         }
         let mut txn = Txn::new();
-        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+        let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
 

@@ -64,10 +64,10 @@ impl Resource for BootTest {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         if old.meta.deleting.is_some() {
-            return task::find_or_begin(request, old, Action::Delete);
+            return task::find_or_start(request, old, Action::Delete);
         }
         let mut txn = Txn::new();
-        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+        let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
 }
@@ -150,7 +150,7 @@ pub(super) fn start(
     let task_key = key::object::<Task>(scope, &task.to_string());
     let rows = vec![row(index::WAITS_ON, &vm_key), row(index::WAITS_ON, &task_key)];
     object::put_section(&mut txn, state, &test_key, GUEST, &guest, rows)?;
-    let task = task::begin(request, &mut txn, Action::Run, &test, 0)?;
+    let task = task::start(request, &mut txn, Action::Run, &test, 0)?;
     Ok((txn, (task, guest)))
 }
 
@@ -193,7 +193,7 @@ fn watch(
     guest: &BootTestGuest,
 ) -> Result<()> {
     let found = controller.get::<Vm>(&guest.vm).filter(|vm| vm.meta.uid == guest.uid);
-    if let Some((state, reason)) = judge(controller, test, guest, found.as_ref()) {
+    if let Some((state, reason)) = evaluate_boot(controller, test, guest, found.as_ref()) {
         return record(controller, test, state, reason);
     }
     let running =
@@ -204,7 +204,7 @@ fn watch(
 }
 
 /// The test's result and its reason; `None` while the guest may still come up.
-fn judge(
+fn evaluate_boot(
     controller: &Controller<'_>,
     test: &Object<BootTest>,
     guest: &BootTestGuest,

@@ -144,7 +144,7 @@ pub fn start(
         DrMode::Test => (Action::Test, "test"),
         DrMode::Failover => (Action::Failover, "failover"),
     };
-    let task = task::begin(request, &mut txn, action, plan, 0)?;
+    let task = task::start(request, &mut txn, action, plan, 0)?;
     let (started, before) = (request.now, body.before);
     let run = DrRun { mode, task, started, before, finished: None, vms, error: None };
     let rows = vec![row(index::WAITS_ON, &key::object::<Task>(scope, &task.to_string()))];

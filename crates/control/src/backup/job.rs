@@ -55,7 +55,7 @@ impl Resource for BackupJob {
             &node,
             vec![row(index::REPOSITORY, &job.spec.repository)],
         )?;
-        let task = task::begin(request, &mut txn, action, &job, 0)?;
+        let task = task::start(request, &mut txn, action, &job, 0)?;
         Ok(Admitted::task(txn, task))
     }
 }

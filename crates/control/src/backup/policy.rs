@@ -127,7 +127,7 @@ pub fn run_now(request: &mut Request<'_>, policy: &Object<BackupPolicy>) -> Resu
     let (mut txn, policy_key) = (Txn::new(), key::object::<BackupPolicy>(scope, name));
     require_unchanged(&mut txn, scope, policy);
     require_unchanged_record(&mut txn, state, &key::section(&policy_key, RUN));
-    let task = task::begin(request, &mut txn, Action::Run, policy, 0)?;
+    let task = task::start(request, &mut txn, Action::Run, policy, 0)?;
     let run = PolicyRun { task: Some(task), ..new_run(&vms, request.now) };
     let rows = vec![row(index::WAITS_ON, &key::object::<Task>(scope, &task.to_string()))];
     object::put_section(&mut txn, state, &policy_key, RUN, &run, rows)?;

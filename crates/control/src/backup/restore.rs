@@ -165,7 +165,7 @@ impl RestoreSource<'_> {
     }
 
     /// Marks volumes as being restored. `targets` pairs each disk's name with its volume's.
-    pub fn begin(
+    pub fn start_restore(
         &self,
         request: &Request<'_>,
         txn: &mut Txn,
@@ -210,8 +210,8 @@ fn restore_disk(
     let name = source.body.name.as_ref().map_or_else(default_name, Name::to_string);
     let (volume, rows) = source.new_volume(request, txn, disk, name)?;
     request.put_new(txn, &volume, rows)?;
-    let task = task::begin(request, txn, Action::Create, &volume, 0)?;
-    source.begin(request, txn, task, &[(disk.name.clone(), Name::new(volume.name())?)])?;
+    let task = task::start(request, txn, Action::Create, &volume, 0)?;
+    source.start_restore(request, txn, task, &[(disk.name.clone(), Name::new(volume.name())?)])?;
     Ok(task)
 }
 
@@ -246,7 +246,7 @@ fn restore_in_place(
     let volume_key =
         |(_, name): &(Name, Name)| key::object::<Volume>(Some(project.uid), name.as_str());
     let task = task::create(request, txn, spec, targets.iter().map(volume_key))?;
-    source.begin(request, txn, task, &targets)?;
+    source.start_restore(request, txn, task, &targets)?;
     let text = format!("VM \"{name}\" is restored in place from backup \"{}\"", backup.name());
     request.record_event(txn, "vm.restoring", &target.reference(), text)?;
     Ok(task)

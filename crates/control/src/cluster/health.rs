@@ -40,7 +40,7 @@ pub(crate) const HEALTH: &str = "health";
 const ABSENCE: &str = "absence";
 
 /// Starts a tenure. The leader must commit this itself; it must never be forwarded.
-pub fn begin(leader: &str, now: Time) -> Result<Txn> {
+pub fn start_tenure(leader: &str, now: Time) -> Result<Txn> {
     let tenure = serde_json::json!({"leader": leader, "since": now});
     let value = to_raw_value(&tenure).map_err(|error| Error::internal(error.to_string()))?;
     let mut txn = Txn::new();

@@ -60,7 +60,7 @@ pub fn drain(
     let before = node.status.maintenance.as_ref().filter(|before| !before.returning);
     let task = match before.filter(|before| is_task_open(request, before.task)) {
         Some(before) => before.task,
-        None => task::begin(request, &mut txn, Action::Drain, node, 0)?,
+        None => task::start(request, &mut txn, Action::Drain, node, 0)?,
     };
     let targets = crate::compute::scheduler::dry_run_evacuation(request.state, node)?.vms;
     let moves = targets.iter().filter_map(|entry| Some((&entry.vm, entry.node.as_ref()?)));
@@ -80,7 +80,7 @@ pub fn restore(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitte
         return Ok(Admitted::task(Txn::new(), before.task));
     }
     let mut txn = Txn::new();
-    let task = task::begin(request, &mut txn, Action::Restore, node, 0)?;
+    let task = task::start(request, &mut txn, Action::Restore, node, 0)?;
     let at_once = before.map_or(DEFAULT_CONCURRENCY, |before| before.at_once);
     let desired = Maintenance { task, since: request.now, at_once, stop: None, returning: true };
     put_maintenance(

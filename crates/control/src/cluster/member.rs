@@ -82,7 +82,7 @@ pub fn register(
 /// VMs may have moved since the backup.
 pub fn start_over(state: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> Result<Txn> {
     let mut txn = become_only_member(state, now, uid, name, number)?;
-    recover::begin_eras(&mut txn, state, now)?;
+    recover::start_eras(&mut txn, state, now)?;
     Ok(txn)
 }
 

@@ -63,7 +63,7 @@ pub(crate) fn plan(
     let txn = match next(&observed) {
         Next::Wait if is_copying && !migration.still => prepare_switch(state, vm_key, &observed)?,
         Next::Wait => Txn::new(),
-        Next::StartCopy => begin_copy(state, vm_key, &project, &observed)?,
+        Next::StartCopy => start_copy(state, vm_key, &project, &observed)?,
         Next::Step(step) => {
             put_migration(state, vm_key, &project, &Migration { step, ..migration.clone() })?
         }
@@ -110,7 +110,7 @@ fn undo(
 }
 
 /// Enters the copy step and records the forecast in the task.
-fn begin_copy(
+fn start_copy(
     state: &Snapshot,
     vm_key: &str,
     project: &ProjectRef,
@@ -317,7 +317,7 @@ fn finish_migration(
     migrated.method =
         migrated.method.map(|it| MigrationMethod { post_copy: migration.split, ..it });
     let outcome = Outcome { state, finished: observed.now, error };
-    txn.merge(task::end_migration(snapshot, project, migration.task, &outcome, &migrated)?);
+    txn.merge(task::finish_migration(snapshot, project, migration.task, &outcome, &migrated)?);
     Ok(txn)
 }
 
@@ -373,7 +373,7 @@ pub(crate) fn abort_after_recovery(
     let error = Some(Error::conflict("the cluster was recovered from an earlier state"));
     let outcome = Outcome { state: TaskState::Failed, finished: now, error };
     let concluded = ProjectRef::of(state, vm).and_then(|project| {
-        task::end_migration(
+        task::finish_migration(
             state,
             &project,
             migration.task,

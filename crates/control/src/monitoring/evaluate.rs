@@ -98,7 +98,7 @@ pub fn apply(
                 }
             }
             None => {
-                end(&mut txn, state, alert, now)?;
+                clear_alert(&mut txn, state, alert, now)?;
                 continue;
             }
         }
@@ -168,7 +168,8 @@ fn wanted_alerts(rule: &Object<AlertRule>, findings: &[Finding]) -> BTreeMap<Ide
         let spec = spec_of(rule, finding);
         let mut add = |project: &str, scope, summary: &str| {
             let spec = AlertSpec { scope, ..spec.clone() };
-            let (project, summary) = (project.to_owned(), clip(summary, validate::TEXT_BYTES_MAX));
+            let (project, summary) =
+                (project.to_owned(), truncate_line(summary, validate::TEXT_BYTES_MAX));
             wanted.entry(identity(&project, &spec)).or_insert(Wanted { project, spec, summary });
         };
         add(own, rule.spec.scope, &finding.summary);
@@ -185,7 +186,7 @@ pub(super) fn spec_of(rule: &Object<AlertRule>, finding: &Finding) -> AlertSpec 
     let mut labels: BTreeMap<String, String> = own
         .take(LABELS_MAX)
         .chain(&rule.spec.labels)
-        .map(|(name, value)| (name.clone(), clip(value, validate::LABEL_BYTES_MAX)))
+        .map(|(name, value)| (name.clone(), truncate_line(value, validate::LABEL_BYTES_MAX)))
         .collect();
     labels.insert(NAME_LABEL.to_owned(), rule.name().to_owned());
     labels.insert(SEVERITY_LABEL.to_owned(), rule.spec.severity.as_str().to_owned());
@@ -213,7 +214,7 @@ pub(super) fn fingerprint(labels: &BTreeMap<String, String>) -> String {
 }
 
 /// One line of at most `limit` bytes.
-fn clip(text: &str, limit: usize) -> String {
+fn truncate_line(text: &str, limit: usize) -> String {
     text[..text.floor_char_boundary(limit)].replace(char::is_control, " ")
 }
 
@@ -270,7 +271,7 @@ fn advance(
 }
 
 /// Resolves a firing alert, or deletes a pending one.
-fn end(txn: &mut Txn, state: &Snapshot, alert: &Object<Alert>, now: Time) -> Result<()> {
+fn clear_alert(txn: &mut Txn, state: &Snapshot, alert: &Object<Alert>, now: Time) -> Result<()> {
     if alert.status.state == AlertState::Pending {
         return delete(txn, state, alert);
     }
@@ -342,7 +343,7 @@ pub fn maintain(state: &Snapshot, now: Time) -> Result<Txn> {
                 )?;
             }
         } else {
-            end(&mut txn, state, alert, now)?;
+            clear_alert(&mut txn, state, alert, now)?;
         }
         // The next pass continues, so that the transaction stays small.
         if txn.preconditions.len() >= 2 * ALERTS_MAX {

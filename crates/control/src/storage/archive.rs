@@ -200,7 +200,7 @@ pub fn start(
         txn.deletes.push(Key::from(marker));
     }
     let archive = VolumeArchive {
-        id: task::begin(request, &mut txn, Action::Archive, volume, 0)?,
+        id: task::start(request, &mut txn, Action::Archive, volume, 0)?,
         repository: wanted.repository.clone(),
         key: wanted.key.clone(),
         phase: ArchivePhase::Uploading,
@@ -230,9 +230,9 @@ pub fn recall(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<Admi
             let message = format!("the node of volume \"{name}\" has not finished archiving it");
             return Err(Error::conflict(message).hint("try again when its task is done"));
         }
-        _ => return task::find_or_begin(request, volume, Action::Recall),
+        _ => return task::find_or_start(request, volume, Action::Recall),
     }
-    let task = task::begin(request, &mut txn, Action::Recall, volume, 0)?;
+    let task = task::start(request, &mut txn, Action::Recall, volume, 0)?;
     Ok(Admitted::task(txn, task))
 }
 
@@ -325,7 +325,7 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<T
 }
 
 /// Evaluates the task of an archive or a recall.
-pub(crate) fn verdict(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
+pub(crate) fn evaluate_task(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
     let status = &volume.status;
     let phase = status.archive.as_ref().map(|archive| archive.phase);
     if task.spec.action == Action::Recall {

@@ -56,11 +56,11 @@ impl Resource for Image {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         if old.meta.deleting.is_some() {
-            return task::find_or_begin(request, old, Action::Delete);
+            return task::find_or_start(request, old, Action::Delete);
         }
         let mut txn = Txn::new();
         require_unused(request, &mut txn, old)?;
-        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+        let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
 }
@@ -91,7 +91,7 @@ pub(crate) fn import(
         request.put_new(txn, &image, rows(&project, &image.spec))?;
         image
     };
-    let task = task::begin(request, txn, Action::Import, &image, 0)?;
+    let task = task::start(request, txn, Action::Import, &image, 0)?;
     Ok((image, task))
 }
 

@@ -34,7 +34,7 @@ impl Resource for Snapshot {
         }
         let mut txn = Txn::new();
         let snapshot = take(request, &mut txn, &vm, draft.meta)?;
-        let task = task::begin(request, &mut txn, Action::Snapshot, &snapshot, 0)?;
+        let task = task::start(request, &mut txn, Action::Snapshot, &snapshot, 0)?;
         Ok(Admitted::task(txn, task))
     }
 
@@ -55,11 +55,11 @@ impl Resource for Snapshot {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         if old.meta.deleting.is_some() {
-            return task::find_or_begin(request, old, Action::Delete);
+            return task::find_or_start(request, old, Action::Delete);
         }
         let mut txn = Txn::new();
         volume_copy::require_no_copies(request.state, &mut txn, old)?;
-        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+        let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
 }

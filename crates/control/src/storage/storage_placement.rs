@@ -180,7 +180,7 @@ pub(crate) fn finalise<K: Kind>(
 }
 
 /// Starts a deletion: marks the object and creates a task that waits until it is gone.
-pub(crate) fn begin_deletion<K: Kind>(
+pub(crate) fn start_deletion<K: Kind>(
     request: &mut crate::Request<'_>,
     txn: &mut Txn,
     old: &Object<K>,
@@ -189,7 +189,7 @@ pub(crate) fn begin_deletion<K: Kind>(
     let reference = old.reference();
     let text = format!("deletion of {} was requested", crate::events::display_ref(&reference));
     request.record_event(txn, &format!("{}.deleting", K::KIND), &reference, text)?;
-    crate::task::begin(request, txn, novacron_model::task::Action::Delete, &marked, 0)
+    crate::task::start(request, txn, novacron_model::task::Action::Delete, &marked, 0)
 }
 
 /// Marks an object for deletion.

@@ -41,9 +41,9 @@ impl Resource for Volume {
         request.put_new(&mut txn, &volume, rows)?;
         unused_volume::mark(&mut txn, request.state, project.uid, &volume)?;
         if let Some(copying) = &copying {
-            volume_copy::begin(&mut txn, request.state, &project, &volume, copying)?;
+            volume_copy::start(&mut txn, request.state, &project, &volume, copying)?;
         }
-        let task = task::begin(request, &mut txn, Action::Create, &volume, 0)?;
+        let task = task::start(request, &mut txn, Action::Create, &volume, 0)?;
         Ok(Admitted::task(txn, task))
     }
 
@@ -92,7 +92,7 @@ impl Resource for Volume {
         }
         let mut resized = new;
         resized.meta.generation = old.meta.generation + 1;
-        let task = task::begin(request, &mut txn, Action::Resize, &resized, 0)?;
+        let task = task::start(request, &mut txn, Action::Resize, &resized, 0)?;
         Ok(Admitted::task(txn, task))
     }
 
@@ -102,7 +102,7 @@ impl Resource for Volume {
         options: DeleteOptions,
     ) -> Result<Admitted> {
         if old.meta.deleting.is_some() {
-            let mut admitted = task::find_or_begin(request, old, Action::Delete)?;
+            let mut admitted = task::find_or_start(request, old, Action::Delete)?;
             if options.force {
                 super::archive::abandon(request.state, &mut admitted.txn, old)?;
             }
@@ -111,7 +111,7 @@ impl Resource for Volume {
         let mut txn = Txn::new();
         require_unattached(request, &mut txn, old)?;
         volume_copy::require_no_copies(request.state, &mut txn, old)?;
-        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+        let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
 

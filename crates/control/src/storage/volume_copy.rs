@@ -53,7 +53,7 @@ pub(crate) fn attached_vm(
 
 /// Records the source of a new volume, with index rows that protect the source and wake the copy
 /// when the source changes.
-pub(crate) fn begin(
+pub(crate) fn start(
     txn: &mut Txn,
     state: &StateSnapshot,
     project: &ProjectRef,

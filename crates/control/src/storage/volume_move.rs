@@ -51,7 +51,7 @@ pub fn start(
         }
     }
     txn = txn.delete(key::section(&volume_key, unused_volume::UNUSED));
-    let task = task::begin(request, &mut txn, Action::Move, volume, 0)?;
+    let task = task::start(request, &mut txn, Action::Move, volume, 0)?;
     let moving = VolumeMove { task, ..planned };
     object::put_section(&mut txn, state, &volume_key, MOVING, &moving, rows(&moving, &moving.to))?;
     Ok(Admitted::task(txn, task))
@@ -200,7 +200,7 @@ fn end_move(
     let open = object::by_key::<Task>(state, &task_key)?.filter(|it| it.status.outcome.is_none());
     if let Some(open) = open {
         let outcome = Outcome { state: result, finished: now, error };
-        txn.merge(task::end(state, project, &task_key, &open, &outcome)?);
+        txn.merge(task::finish(state, project, &task_key, &open, &outcome)?);
     }
     Ok(txn)
 }

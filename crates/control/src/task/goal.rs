@@ -75,7 +75,7 @@ pub(crate) fn of_volume(
     }
     evaluate_target::<Volume>(state, project, task, |task, volume| {
         if matches!(task.spec.action, Action::Archive | Action::Recall) {
-            return crate::storage::archive::verdict(task, volume);
+            return crate::storage::archive::evaluate_task(task, volume);
         }
         if task.spec.action == Action::Detach {
             return attachment::evaluate(state, project, task, volume);
@@ -217,7 +217,7 @@ fn evaluate_vm(
     vm: &Object<Vm>,
 ) -> Verdict {
     if vm.spec.driver.is_remote() {
-        return crate::compute::vm::remote::verdict(task, vm);
+        return crate::compute::vm::remote::evaluate_task(task, vm);
     }
     if task.spec.action == Action::Migrate {
         let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);

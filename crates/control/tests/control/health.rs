@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use novacron_control::cluster::health::{LeaseTable, begin, is_current};
+use novacron_control::cluster::health::{LeaseTable, is_current, start_tenure};
 use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus};
 use novacron_model::cluster::node::NodeState::{self, Lost, Ready, Suspect, Unknown};
 use novacron_model::cluster::node::PlannedRestart;
@@ -36,7 +36,7 @@ fn secs(seconds: u64) -> Duration {
 }
 
 fn elect(world: &mut World, leader: &str, now: Duration) -> LeaseTable {
-    world.commit(&begin(leader, world.now).unwrap()).unwrap();
+    world.commit(&start_tenure(leader, world.now).unwrap()).unwrap();
     let tenure: Revision = world.snapshot().get("leader/tenure").unwrap().revision;
     assert!(is_current(&world.snapshot(), tenure));
     LeaseTable::new(tenure, now)

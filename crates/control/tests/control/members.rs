@@ -7,7 +7,7 @@ use novacron_control::cluster::member::{self, Joining, version};
 use novacron_model::cluster::join_token::JoinTokenSpec;
 use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::node::NodeState;
-use novacron_model::compute::vm::begin_era;
+use novacron_model::compute::vm::start_era;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::{
     Bytes, Error, Image, JoinToken, Member, Name, Node, Result, Seconds, Time, Vm, Volume,
@@ -477,7 +477,7 @@ fn recovery_awaits_other_members_and_supersedes_their_epochs() {
         assert!(epoch < after.epoch && !after.owns_epoch(epoch), "one that moved since does not");
     }
     let later = Time(world.now.0 + 3_600_000);
-    assert!(begin_era(before.epoch, later) > after.epoch, "others may begin from the same state");
+    assert!(start_era(before.epoch, later) > after.epoch, "others may begin from the same state");
     let awaited = |world: &World| -> Vec<String> {
         let members = world.list::<Member>();
         let awaited = members.iter().filter(|member| member.status.awaited.is_some());

@@ -287,7 +287,7 @@ async fn stage(
     writer.add("manifest.json", list.to_string().as_bytes()).await?;
     writer.add("config.json", config).await?;
     for (name, layer) in names.iter().zip(layers) {
-        writer.begin(name, layer.size).await?;
+        writer.start_entry(name, layer.size).await?;
         match &mut source {
             Source::Registry(repository) => repository.copy_blob(layer, &mut writer).await?,
             Source::Archive(archive) => archive.copy(layer, &mut writer).await?,

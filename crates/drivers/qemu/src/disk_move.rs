@@ -69,7 +69,7 @@ impl DiskMoves for QemuHypervisor {
         Ok(Some(match (job_error(&job), job["status"].as_str()) {
             (Some(error), _) => MirrorStatus::Failed(error),
             (_, Some("ready" | "waiting" | "pending")) => MirrorStatus::Ready,
-            (_, Some("concluded")) => MirrorStatus::Failed(ended()),
+            (_, Some("concluded")) => MirrorStatus::Failed(job_ended_error()),
             _ => MirrorStatus::Copying {
                 done: bytes("current-progress"),
                 total: bytes("total-progress"),
@@ -90,10 +90,10 @@ impl DiskMoves for QemuHypervisor {
         let guest = self.guest(handle)?;
         let (deadline, mut is_requested) = (Instant::now() + STEP_TIMEOUT, false);
         loop {
-            let job = guest.move_job(plan.id).await?.ok_or_else(ended)?;
+            let job = guest.move_job(plan.id).await?.ok_or_else(job_ended_error)?;
             match job["status"].as_str() {
                 Some("pending") => return guest.copy_bitmaps(plan).await,
-                Some("concluded") => return Err(job_error(&job).unwrap_or_else(ended)),
+                Some("concluded") => return Err(job_error(&job).unwrap_or_else(job_ended_error)),
                 Some("ready") if !is_requested => {
                     guest.call("job-complete", json!({"id": job_id(plan.id)})).await?;
                     is_requested = true;
@@ -135,7 +135,7 @@ impl DiskMoves for QemuHypervisor {
     }
 }
 
-fn ended() -> Error {
+fn job_ended_error() -> Error {
     Error::unavailable("the copy of the disk ended unexpectedly")
 }
 
@@ -189,7 +189,7 @@ impl Guest {
 
     /// Gives the target the consistent dirty bitmaps of the source. The disk's I/O is held.
     async fn copy_bitmaps(&self, plan: &DiskMove) -> Result<()> {
-        let from = self.node_at(&plan.from.source).await?.ok_or_else(ended)?;
+        let from = self.node_at(&plan.from.source).await?.ok_or_else(job_ended_error)?;
         let (to, all) = (next_name(&from), self.dirty_bitmaps().await?);
         for (_, bitmap) in all.iter().filter(|(node, bitmap)| *node == from && bitmap.consistent) {
             let name = &bitmap.name;

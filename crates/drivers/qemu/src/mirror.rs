@@ -50,11 +50,11 @@ impl Guest {
         let node = self.disk_backed_by(disk).await?;
         let (stream, socket) = self.pass_socket_pair("mirror").await?;
         let guest = Arc::clone(self);
-        let started = async move { guest.begin_mirror(&node, &socket).await };
+        let started = async move { guest.start_mirror_job(&node, &socket).await };
         Ok(Mirror { stream: Box::new(stream), started: started.boxed() })
     }
 
-    async fn begin_mirror(&self, node: &str, socket: &str) -> Result<()> {
+    async fn start_mirror_job(&self, node: &str, socket: &str) -> Result<()> {
         let name = format!("{MIRROR}{node}");
         let server = json!({"type": "fd", "str": socket});
         let export = crate::disk_move::initial_name(node);

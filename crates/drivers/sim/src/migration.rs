@@ -91,7 +91,7 @@ impl Migration for SimHypervisor {
             Ok(guest.phase)
         })?;
         let (world, handle) = (self.world.clone(), handle.clone());
-        Ok(Outgoing { world, handle, id, was, bandwidth }.begin())
+        Ok(Outgoing { world, handle, id, was, bandwidth }.start())
     }
 
     async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()> {
@@ -143,7 +143,7 @@ impl Migration for SimHypervisor {
             _ => Err(Error::conflict("no stream has broken")),
         })?;
         let (world, handle) = (self.world.clone(), handle.clone());
-        Ok(Outgoing { world, handle, id, was: Phase::PostCopySource, bandwidth: None }.begin())
+        Ok(Outgoing { world, handle, id, was: Phase::PostCopySource, bandwidth: None }.start())
     }
 
     async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()> {
@@ -190,7 +190,7 @@ impl StreamMessage {
 }
 
 impl Outgoing {
-    fn begin(self) -> Streams {
+    fn start(self) -> Streams {
         let (local, remote) = tokio::io::duplex(PIPE);
         tokio::spawn(async move {
             let sent = self.send(remote).await;

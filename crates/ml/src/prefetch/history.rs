@@ -133,7 +133,7 @@ impl History {
     pub fn visit(&mut self, offset: u64) -> bool {
         let (block, segment) = (offset / BLOCK_SIZE, offset / SEGMENT_SIZE);
         if !self.is_recent(block) {
-            self.begin_visit(block);
+            self.start_visit(block);
         }
         let entry = self.blocks.entry(block).or_default();
         let bit = 1 << (offset % BLOCK_SIZE / SEGMENT_SIZE);
@@ -148,7 +148,7 @@ impl History {
         is_new
     }
 
-    fn begin_visit(&mut self, block: u64) {
+    fn start_visit(&mut self, block: u64) {
         if self.order.len().max(self.blocks.len()).max(self.by_segment.len()) >= ENTRIES_MAX {
             let profile = std::mem::take(&mut self.profile);
             *self = Self { clock: self.clock, profile, ..Self::default() };

@@ -487,7 +487,7 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// The epoch of a placement in a new era. Eras are counted in hours, because earlier recoveries may
 /// have started from the same state.
-pub fn begin_era(epoch: u64, now: Time) -> u64 {
+pub fn start_era(epoch: u64, now: Time) -> u64 {
     let hour = u64::try_from(now.0 / HOUR_MS).unwrap_or_default();
     (epoch / ERA + 1).max(hour) * ERA + epoch % ERA
 }

@@ -58,7 +58,7 @@ struct Failures {
 }
 
 impl Failures {
-    fn note(&mut self, work: &str, result: &Result<()>) {
+    fn record(&mut self, work: &str, result: &Result<()>) {
         if let (Err(error), false) = (result, self.is_failing) {
             tracing::warn!(%error, "{work} failed and will be retried");
         }
@@ -104,14 +104,14 @@ impl Models {
         loop {
             ticks.tick().await;
             let txn = watcher.advance(&self.store.snapshot(), now()).await;
-            failures.note("anomaly detection", &self.commit(txn).await);
+            failures.record("anomaly detection", &self.commit(txn).await);
         }
     }
 
     async fn train(&self) {
         let mut failures = Failures::default();
         loop {
-            failures.note("training", &self.train_once().await);
+            failures.record("training", &self.train_once().await);
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -141,7 +141,7 @@ impl Models {
             // The limits are series that the leader publishes, so a new one first needs a scrape.
             sleep(2 * self.scrape_interval).await;
             let result = self.capacity.refresh(&*self.metrics, now()).await;
-            failures.note("capacity planning", &result);
+            failures.record("capacity planning", &result);
             sleep(CAPACITY_INTERVAL).await;
         }
     }
@@ -155,7 +155,7 @@ impl Models {
             let pause = Duration::from_secs((status.settings.period.0 / 4).min(600));
             if status.moves_left > 0 && last.elapsed() >= pause {
                 let txn = self.plan_moves().await;
-                failures.note("automatic rebalancing", &self.commit(txn).await);
+                failures.record("automatic rebalancing", &self.commit(txn).await);
                 last = Instant::now();
             }
         }

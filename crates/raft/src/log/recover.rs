@@ -69,7 +69,7 @@ fn is_unused(disk: &dyn Disk, number: u32) -> bool {
 }
 
 fn create(disk: &dyn Disk, options: &Options) -> io::Result<Recovered> {
-    begin(disk, options, Meta::new())
+    initialize_log(disk, options, Meta::new())
 }
 
 /// Creates the empty log of a store that continues from a snapshot of `last`.
@@ -80,13 +80,13 @@ pub fn continue_from(
     last: LogId,
 ) -> io::Result<()> {
     let meta = Meta { vote: Some(vote), purged: Some(last), ..Meta::new() };
-    begin(disk, options, meta).map(drop)
+    initialize_log(disk, options, meta).map(drop)
 }
 
-fn begin(disk: &dyn Disk, options: &Options, meta: Meta) -> io::Result<Recovered> {
+fn initialize_log(disk: &dyn Disk, options: &Options, meta: Meta) -> io::Result<Recovered> {
     let name = segment_name(meta.active);
     let file = create_zeroed(disk, &name, options.segment_bytes)?;
-    let active = Segment::begin(file, meta.active, options.segment_bytes)?;
+    let active = Segment::initialize(file, meta.active, options.segment_bytes)?;
     disk.sync_names()?;
     meta.write(disk)?;
     let mut index = Index::default();

@@ -34,7 +34,7 @@ pub struct Segment {
 
 impl Segment {
     /// Initialises a zero-filled file as segment `number`; durable once `file` has been synced.
-    pub fn begin(file: Arc<dyn DiskFile>, number: u32, bytes: u64) -> io::Result<Self> {
+    pub fn initialize(file: Arc<dyn DiskFile>, number: u32, bytes: u64) -> io::Result<Self> {
         let mut segment = Self { file, number, end: 0, bytes };
         segment.write(&[Start::frame(bytes)?], &mut Vec::new())?;
         Ok(segment)

@@ -180,7 +180,7 @@ impl WriterState {
         let number = self.active.number + 1;
         let needed = size + Start::frame(u64::MAX)?.size();
         let (file, bytes) = self.space.next_segment(needed as u64)?;
-        let next = Segment::begin(file, number, bytes)?;
+        let next = Segment::initialize(file, number, bytes)?;
         self.space.name_segment(&segment_name(number))?;
         self.meta.active = number;
         self.write_meta()?;

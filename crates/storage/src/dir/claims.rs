@@ -42,7 +42,7 @@ pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(()),
         written => written.map_err(io_error::at(&own, "write"))?,
     }
-    others(&folder, claim)?.iter().try_for_each(|path| remove_any(path))
+    other_claims(&folder, claim)?.iter().try_for_each(|path| remove_any(path))
 }
 
 fn write(folder: &Path, own: &Path) -> std::io::Result<()> {
@@ -88,7 +88,7 @@ pub fn clear(pool: &Path) -> Result<()> {
     remove_any(&pool.join(FOLDER))
 }
 
-fn others(folder: &Path, claim: &Claim) -> Result<Vec<PathBuf>> {
+fn other_claims(folder: &Path, claim: &Claim) -> Result<Vec<PathBuf>> {
     let mut others = entries(folder)?;
     // Never remove a later claim that has appeared in the meantime.
     others.retain(|path| {

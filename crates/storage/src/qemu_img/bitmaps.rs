@@ -73,7 +73,7 @@ impl QemuImg {
         command.arg(layers::own_options((path, DiskFormat::Qcow2))).args(name);
         command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
         die_with(&mut command, getpid());
-        let output = command.output().await.map_err(|error| self.absent(&error))?;
+        let output = command.output().await.map_err(|error| self.spawn_error(&error))?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         if output.status.success() {
             Ok(output.stdout)

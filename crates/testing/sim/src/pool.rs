@@ -235,7 +235,7 @@ struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    fn begin(all: &'a SimPools, original: CopySource) -> Self {
+    fn start(all: &'a SimPools, original: CopySource) -> Self {
         all.lock().read.push(original);
         Self { all, original }
     }
@@ -394,7 +394,7 @@ impl VolumeClones for SimPool {
         if self.all.lock().volumes.contains_key(&volume.uid) {
             return Ok(());
         }
-        let _reading = Reading::begin(&self.all, *original);
+        let _reading = Reading::start(&self.all, *original);
         for step in 0..STEPS {
             self.source(original.uid, volume.format).await?;
             progress(Live::at(steps::COPY_DISK, volume.size.0 / STEPS * step, volume.size.0));

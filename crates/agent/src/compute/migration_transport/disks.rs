@@ -40,23 +40,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Running disk mirrors. Their data is relayed while other work runs in `run_with`.
 pub(super) struct Mirrors {
     relays: FuturesUnordered<BoxFuture<'static, ()>>,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl Mirrors {
-    pub fn begin() -> Self {
-        Self { relays: FuturesUnordered::new(), begun: Instant::now() }
+    pub fn start() -> Self {
+        Self { relays: FuturesUnordered::new(), started_at: Instant::now() }
     }
 
     /// Adds a mirror and returns when both sides have started.
     pub async fn add(&mut self, mirror: Mirror, mut remote: Box<dyn Duplex>) -> Result<()> {
-        let Mirror { stream: mut line, started: begun } = mirror;
+        let Mirror { mut stream, started } = mirror;
         let relay = async move {
             // Both hypervisors see how the stream ended.
-            let _ = transfer_disks(&mut line, &mut remote).await;
+            let _ = transfer_disks(&mut stream, &mut remote).await;
         };
         self.relays.push(relay.boxed());
-        self.run_with(begun).await
+        self.run_with(started).await
     }
 
     pub async fn run_with<T>(&mut self, work: impl Future<Output = T>) -> T {
@@ -78,13 +78,13 @@ impl Mirrors {
         if self.relays.is_empty() {
             return Ok(MigrationStats::default());
         }
-        let begun = self.begun;
+        let started_at = self.started_at;
         let in_sync = async {
             loop {
                 let transfer = hypervisor.observe(handle).await?.transfer;
                 match transfer.map(|transfer| (transfer.state, transfer.passage)) {
                     Some((TransferState::Disks { in_sync: true }, statistics)) => {
-                        return Ok(MigrationStats { total_ms: millis(begun), ..statistics });
+                        return Ok(MigrationStats { total_ms: millis(started_at), ..statistics });
                     }
                     Some((TransferState::Disks { in_sync: false }, _)) => {
                         sleep(POLL_INTERVAL).await;
@@ -117,7 +117,7 @@ pub(crate) fn send_files(
     migration: &Migration,
     files: Vec<DiskFile>,
 ) {
-    let guard = TransferGuard::begin(node, vm, key);
+    let guard = TransferGuard::start(node, vm, key);
     let target = TargetClient::of(node, key, migration);
     node.spawn(async move {
         guard.run(target.task, send_each_file(&guard, &target, &files)).await;
@@ -129,7 +129,7 @@ async fn send_each_file(
     target: &TargetClient,
     files: &[DiskFile],
 ) -> Result<MigrationStats> {
-    let (begun, mut sent) = (Instant::now(), 0);
+    let (started_at, mut sent) = (Instant::now(), 0);
     let total = files.iter().map(|file| file.used.0).sum();
     let broken = |error: io::Error| {
         Error::unavailable(format!("the stream to node \"{}\" broke: {error}", target.to))
@@ -150,7 +150,12 @@ async fn send_each_file(
             return Err(error);
         }
     }
-    Ok(MigrationStats { total_ms: millis(begun), downtime_ms: 0, bytes: Bytes(sent), passes: 1 })
+    Ok(MigrationStats {
+        total_ms: millis(started_at),
+        downtime_ms: 0,
+        bytes: Bytes(sent),
+        passes: 1,
+    })
 }
 
 /// Receives a disk mirror from node `from`, if its VM is expected.
@@ -193,7 +198,7 @@ pub(super) async fn receive_file(
         return Ok(());
     };
     // Registering the transfer makes the cleanup of a rolled-back migration wait for it.
-    let _guard = TransferGuard::begin(node, vm.meta.uid, &request.vm);
+    let _guard = TransferGuard::start(node, vm.meta.uid, &request.vm);
     let (reader, mut writer) = io::split(connection);
     let broken = |error| Error::unavailable(format!("the stream broke: {error}"));
     let content = ReaderStream::with_capacity(reader, CHUNK_BYTES);

@@ -60,7 +60,7 @@ pub(crate) fn send_memory(
     disks: Vec<(Uuid, DiskSource)>,
     seeded: MigrationStats,
 ) {
-    let source = Source::begin(node, key, migration, handle);
+    let source = Source::start(node, key, migration, handle);
     node.spawn(async move {
         source.guard.run(source.target.task, source.send_guest(&params, &disks, seeded)).await;
     });
@@ -68,7 +68,7 @@ pub(crate) fn send_memory(
 
 /// Resumes a post-copy whose stream broke. Fails with [`Code::Timeout`] if it cannot reconnect.
 pub(crate) fn resume_post_copy(node: &Node, key: &Key, migration: &Migration, handle: Handle) {
-    let source = Source::begin(node, key, migration, handle);
+    let source = Source::start(node, key, migration, handle);
     node.spawn(
         async move { source.guard.run(source.target.task, source.resume_post_copy()).await },
     );
@@ -90,8 +90,8 @@ struct Link {
 }
 
 impl Source {
-    fn begin(node: &Node, key: &Key, migration: &Migration, handle: Handle) -> Self {
-        let guard = TransferGuard::begin(node, handle.uid, key);
+    fn start(node: &Node, key: &Key, migration: &Migration, handle: Handle) -> Self {
+        let guard = TransferGuard::start(node, handle.uid, key);
         let (hypervisor, target) =
             (node.config.hypervisor.clone(), TargetClient::of(node, key, migration));
         Self { guard, hypervisor, target, handle, closed: Notify::new() }
@@ -104,7 +104,7 @@ impl Source {
         seeded: MigrationStats,
     ) -> Result<MigrationStats> {
         let capability = migration_capability(&*self.hypervisor)?;
-        let mut mirrors = Mirrors::begin();
+        let mut mirrors = Mirrors::start();
         for (disk, source) in disks {
             let remote = self.target.connect(StreamKind::Disk(*disk)).await?;
             mirrors.add(capability.mirror(&self.handle, params.id, source).await?, remote).await?;
@@ -187,7 +187,7 @@ impl Source {
     ) -> Result<MigrationStats> {
         let mut transfer = self.wait_for_change(&mut control, TransferState::Active).await?;
         transfer.passage.downtime_ms =
-            transfer.passage.downtime_ms.max(self.halted().map_or(0, millis));
+            transfer.passage.downtime_ms.max(self.halted_at().map_or(0, millis));
         write_json(&mut control, &transfer.passage.after(before)).await.map_err(broken)?;
         let history = match self.hypervisor.serial() {
             Some(serial) => serial.tail(self.handle.uid, history).await.unwrap_or_default(),
@@ -223,7 +223,7 @@ impl Source {
                 TransferState::Failed(why) => return Err(broken(why)),
                 TransferState::PostCopy { broken: true } => return Err(broken("its stream broke")),
                 now if *now != state => return Ok(transfer),
-                TransferState::Active if self.halted().is_none() => {}
+                TransferState::Active if self.halted_at().is_none() => {}
                 _ if last_progress.elapsed() > STALL_TIMEOUT => {
                     return Err(broken("its stream stalled"));
                 }
@@ -239,7 +239,7 @@ impl Source {
     }
 
     /// When this daemon halted the guest for post-copy.
-    fn halted(&self) -> Option<Instant> {
+    fn halted_at(&self) -> Option<Instant> {
         self.guard.transfers.lock().get(&self.handle.uid)?.halted
     }
 
@@ -289,7 +289,7 @@ async fn listen(node: &Node, from: &Name, request: &StreamRequest) -> Result<Tra
         let method = vm.status.migration.map(|migration| migration.method);
         migration_capability(hypervisor)?.receive(&handle, method.unwrap_or_default()).await?;
     }
-    Ok(TransferGuard::begin(node, handle.uid, &request.vm))
+    Ok(TransferGuard::start(node, handle.uid, &request.vm))
 }
 
 /// Relays a memory stream to the incoming process while the control connection lasts.

@@ -60,7 +60,7 @@ pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange>
         runtime.plugging = Some(disk.clone());
     }
     if let Some(layout) = layout_mut(runtime) {
-        layout.begin(&change);
+        layout.start_change(&change);
     }
     if let Some(begun) = StartedChange::of(&change) {
         runtime.begun.retain(|other| other.device() != begun.device());

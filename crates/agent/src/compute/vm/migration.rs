@@ -51,7 +51,9 @@ pub fn decide(view: &View<'_>) -> Option<Decision> {
                 let ended = matches!(guest.observed.phase, Phase::ShutDown | Phase::Crashed);
                 !ended && needs_rollback(guest, guest.observed.transfer.as_ref())
             });
-            stranded.map(|guest| roll_back(view, guest)).or_else(|| post_copy::abandoned(view))
+            stranded
+                .map(|guest| roll_back(view, guest))
+                .or_else(|| post_copy::kill_if_abandoned(view))
         }
         _ => None,
     }
@@ -233,7 +235,9 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
         }
         (MigrationStep::Snapshots, _)
             if view.local_state.migration.transferring
-                || reporter.other().is_none_or(|source| source.state != SideState::Seeded) =>
+                || reporter
+                    .peer_report()
+                    .is_none_or(|source| source.state != SideState::Seeded) =>
         {
             unchanged(view, Step::Wait(None))
         }
@@ -253,7 +257,7 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
 fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
     let (migration_state, task) = (&view.local_state.migration, reporter.migration.task);
     let halted = migration_state.halt_notice.is_some_and(|notice| notice.task == task);
-    if let Some(error) = post_copy::starved(reporter) {
+    if let Some(error) = post_copy::page_timeout_error(reporter) {
         return reporter.report_failure(error);
     }
     if guest.observed.phase == Phase::Incoming {
@@ -326,7 +330,7 @@ impl<'a> Reporter<'a> {
     }
 
     /// The other side's report.
-    fn other(&self) -> Option<&'a MigrationSide> {
+    fn peer_report(&self) -> Option<&'a MigrationSide> {
         let side = if self.side == Side::Source { Side::Target } else { Side::Source };
         Self::new(self.view, self.migration, side).report
     }

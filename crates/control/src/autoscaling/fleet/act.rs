@@ -222,9 +222,9 @@ impl Context<'_> {
     /// Derives a uid that is unique to this plan, because planners may not use randomness.
     fn uid(&self, count: u64) -> Uuid {
         let (high, low) = self.group.meta.uid.as_u64_pair();
-        let first = mix(mix(mix(high ^ low) ^ self.state.revision()) ^ count);
+        let first = splitmix64(splitmix64(splitmix64(high ^ low) ^ self.state.revision()) ^ count);
         let mut tail = [0; 10];
-        tail[..2].copy_from_slice(&mix(first).to_be_bytes()[..2]);
+        tail[..2].copy_from_slice(&splitmix64(first).to_be_bytes()[..2]);
         tail[2..].copy_from_slice(&first.to_be_bytes());
         let millis = u64::try_from(self.now.0).unwrap_or(0);
         uuid::Builder::from_unix_timestamp_millis(millis, &tail).into_uuid()
@@ -232,7 +232,7 @@ impl Context<'_> {
 }
 
 /// The output function of the `SplitMix64` generator.
-fn mix(value: u64) -> u64 {
+fn splitmix64(value: u64) -> u64 {
     let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

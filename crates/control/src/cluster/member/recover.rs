@@ -6,7 +6,7 @@
 //! operator who knows that it is off.
 
 use novacron_model::cluster::member::{Awaited, MemberRole};
-use novacron_model::compute::vm::{Placement, begin_era};
+use novacron_model::compute::vm::{Placement, start_era};
 use novacron_model::{Kind, Level, Member, Result, Time, Vm, Volume, key};
 use novacron_store::{Snapshot, Txn, object};
 
@@ -32,7 +32,7 @@ pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
             object::put_section(&mut txn, state, &member_key, AWAITED, &awaited, Vec::new())?;
         }
     }
-    begin_eras(&mut txn, state, now)?;
+    start_eras(&mut txn, state, now)?;
     let text = format!("the cluster was recovered from the replica on node \"{survivor}\"");
     let (actor, level, kind) = (events::CONTROL, Level::Warning, "cluster.recovered");
     events::note(&mut txn, now, EventDraft { actor, level, kind, object: None, text })?;
@@ -47,7 +47,7 @@ pub(crate) fn stop_awaiting(txn: &mut Txn, state: &Snapshot, member: &str) {
 
 /// Raises every VM's epoch above any that was assigned after this state, and aborts the migrations
 /// recorded in it.
-pub(super) fn begin_eras(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
+pub(super) fn start_eras(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
     clear_unused_markers(txn, state);
     let prefix = format!("{}/", Vm::KIND);
     for record in state.scan(&prefix, &prefix) {
@@ -58,7 +58,7 @@ pub(super) fn begin_eras(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<(
         let Some(vm) = object::by_key::<Vm>(state, object_key)? else { continue };
         migration::abort_after_recovery(txn, state, object_key, &vm, now);
         let placement = vm.status.placement.unwrap_or_default();
-        let raised = Placement { epoch: begin_era(placement.epoch, now), ..placement };
+        let raised = Placement { epoch: start_era(placement.epoch, now), ..placement };
         object::put_section(txn, state, object_key, PLACEMENT, &raised, record.index.to_vec())?;
     }
     Ok(())

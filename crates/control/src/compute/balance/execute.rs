@@ -148,7 +148,7 @@ fn finish_task(
     };
     let mut task = task.clone();
     task.status.balance = Some(balance.clone());
-    task::end(
+    task::finish(
         snapshot,
         &ProjectRef::of(snapshot, &task)?,
         task_key,

@@ -76,7 +76,7 @@ pub fn attach(
     let text =
         format!("volume \"{}\" was attached to {}", body.volume, display_ref(&vm.reference()));
     request.record_event(&mut txn, "volume.attached", &vm.reference(), text)?;
-    begin_volume_task(request, txn, Action::Attach, &volume, &new)
+    start_volume_task(request, txn, Action::Attach, &volume, &new)
 }
 
 /// Finds a volume that is being detached from this VM but stays in the guest until its next start.
@@ -151,7 +151,7 @@ fn cancel_detach(
     object::put_section(&mut txn, request.state, &volume_key, ATTACHMENT, &stays, Vec::new())?;
     let text = format!("volume \"{}\" stays with {}", volume.name(), display_ref(&vm.reference()));
     request.record_event(&mut txn, "volume.attached", &vm.reference(), text)?;
-    begin_volume_task(request, txn, Action::Attach, &volume, &new)
+    start_volume_task(request, txn, Action::Attach, &volume, &new)
 }
 
 /// Detaches a volume from a VM. The volume is kept, even if it was created with the VM.
@@ -177,7 +177,7 @@ pub fn detach(
         // Already detaching: a new generation makes the agent ask the guest again.
         let mut txn = Txn::new();
         let new = put_spec(&mut txn, request.state, vm, new, None)?;
-        return begin_volume_task(request, txn, Action::Detach, &found_volume, &new);
+        return start_volume_task(request, txn, Action::Detach, &found_volume, &new);
     }
     let is_removed = |name: &String| new.spec.disks.iter().all(|disk| disk.name.as_str() != name);
     let was_present = |name: &String| vm.spec.disks.iter().any(|disk| disk.name.as_str() == name);
@@ -204,11 +204,11 @@ pub fn detach(
         );
         request.record_event(&mut txn, "volume.leaving", &reference, text)?;
     }
-    begin_volume_task(request, txn, Action::Detach, &found_volume, &new)
+    start_volume_task(request, txn, Action::Detach, &found_volume, &new)
 }
 
 /// Creates a task for the volume that also watches the VM. Its `order` is the VM's generation.
-fn begin_volume_task(
+fn start_volume_task(
     request: &mut Request<'_>,
     mut txn: Txn,
     action: Action,
@@ -217,7 +217,7 @@ fn begin_volume_task(
 ) -> Result<Admitted> {
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
     let watched = Watched { order: vm.meta.generation, also: Some(vm_key) };
-    let task = task::begin_watching(request, &mut txn, action, volume, watched)?;
+    let task = task::start_watching(request, &mut txn, action, volume, watched)?;
     Ok(Admitted::task(txn, task))
 }
 

@@ -53,8 +53,8 @@ pub(crate) fn attach_backup(
     request.record_event(txn, "backup.attached", &vm.reference(), text)?;
     let vm_key = key::object::<Vm>(Some(project.uid), vm_name);
     let watched = Watched { order: new.meta.generation, also: Some(vm_key) };
-    let task = task::begin_watching(request, txn, Action::Attach, &created, watched)?;
-    source.begin(request, txn, task, &[(stored.name.clone(), name)])?;
+    let task = task::start_watching(request, txn, Action::Attach, &created, watched)?;
+    source.start_restore(request, txn, task, &[(stored.name.clone(), name)])?;
     Ok(task)
 }
 

@@ -59,7 +59,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     if let Some(temporary) = &temporary {
         volume_copy::link_to_clone(&mut txn, request.state, &project, temporary, &new)?;
     }
-    let task = task::begin(request, &mut txn, Action::Create, &new, 0)?;
+    let task = task::start(request, &mut txn, Action::Create, &new, 0)?;
     if !log.is_empty() {
         let line = |text| LogLine { time: request.now, text };
         let log: Vec<_> = log.into_iter().map(line).collect();

@@ -67,7 +67,7 @@ pub(crate) fn create_with_secrets(
         );
         request.record_event(&mut txn, "vm.ports_stay", &reference, text)?;
     }
-    let task = task::begin(request, &mut txn, Action::Create, &vm, 0)?;
+    let task = task::start(request, &mut txn, Action::Create, &vm, 0)?;
     Ok(Admitted::task(txn, task))
 }
 
@@ -128,7 +128,7 @@ pub(super) fn attach_all(
         let volume_key = key::object::<Volume>(Some(project.uid), created.name());
         volume::attach(txn, request.state, &volume_key, vm)?;
         if let Some(copying) = &created.status.copying {
-            volume_copy::begin(txn, request.state, project, &created, copying)?;
+            volume_copy::start(txn, request.state, project, &created, copying)?;
         }
     }
     for volume_key in disks.existing {

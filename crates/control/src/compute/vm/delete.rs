@@ -18,7 +18,7 @@ pub(super) fn delete(
     options: DeleteOptions,
 ) -> Result<Admitted> {
     if old.meta.deleting.is_some() {
-        return task::find_or_begin(request, old, Action::Delete);
+        return task::find_or_start(request, old, Action::Delete);
     }
     migration::check_not_migrating(old)?;
     super::remote::check_available(old)?;
@@ -33,7 +33,7 @@ pub(super) fn delete(
     }
     let mut txn = Txn::new();
     volume_copy::require_no_disk_copies(request.state, &mut txn, &request.project_ref()?, old)?;
-    let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+    let task = storage_placement::start_deletion(request, &mut txn, old)?;
     Ok(Admitted::task(txn, task))
 }
 

@@ -76,8 +76,8 @@ pub(crate) fn create_from_backup(
     request.put_new(txn, &vm, rows)?;
     crate::network::port::sync(state, txn, &project, &vm)?;
     attach_all(request, txn, &project, &vm, disks)?;
-    let task = task::begin(request, txn, Action::Create, &vm, 0)?;
-    source.begin(request, txn, task, &targets)?;
+    let task = task::start(request, txn, Action::Create, &vm, 0)?;
+    source.start_restore(request, txn, task, &targets)?;
     let log: Vec<_> = log.into_iter().map(|text| LogLine { time: request.now, text }).collect();
     let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
     object::put_section(txn, state, &task_key, "log", &log, Vec::new())?;

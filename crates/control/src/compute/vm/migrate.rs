@@ -315,7 +315,7 @@ fn start_migration(
     txn.counters.extend(capacity::allocate(to, share));
     let disks = storage_migration::disks_to_move(state, &mut txn, project, vm, constraints, *live)?;
     migration::clear(&mut txn, state, &vm_key);
-    let task = task::begin(request, &mut txn, Action::Migrate, &new, placement.epoch + 1)?;
+    let task = task::start(request, &mut txn, Action::Migrate, &new, placement.epoch + 1)?;
     let mode = limits.mode(state, &from, to);
     let mode = mode_for_pages(vm, mode, placement.huge_pages || share.huge_pages)?;
     let migration = Migration {
@@ -388,7 +388,7 @@ fn move_stopped(
     let to = Name::new(assignment.node.name())?;
     let migrated = MigrationReport { from, to, forecast: None, measured: None, method: None };
     migration::note_arrival(&mut txn, vm, &migrated, now)?;
-    let task = task::begin(request, &mut txn, Action::Migrate, &new, epoch)?;
+    let task = task::start(request, &mut txn, Action::Migrate, &new, epoch)?;
     task::note_migration(&mut txn, state, project, task, &migrated)?;
     Ok(Admitted::task(txn, task))
 }

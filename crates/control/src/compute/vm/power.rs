@@ -22,7 +22,7 @@ pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     check_not_deleting_or_migrating(vm)?;
     let state = vm.status.state;
     if vm.spec.run == Run::Paused || state == VmState::Paused {
-        return Err(refused(vm, "is paused").hint("resume it"));
+        return Err(state_error(vm, "is paused").hint("resume it"));
     }
     let in_progress =
         vm.spec.run == Run::Running && !matches!(state, VmState::Failed | VmState::Stopped);
@@ -89,7 +89,7 @@ pub fn resume(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
         return task_only(request, vm, Action::Resume);
     }
     if vm.spec.run != Run::Paused && vm.status.state != VmState::Paused {
-        return Err(refused(vm, "is not paused"));
+        return Err(state_error(vm, "is not paused"));
     }
     let mut new = vm.clone();
     new.spec.run = Run::Running;
@@ -120,7 +120,7 @@ pub fn restore(
             VmState::Paused => "is paused",
             _ => "is not stopped",
         };
-        return Err(refused(vm, reason).hint("stop it first, or use --stop"));
+        return Err(state_error(vm, reason).hint("stop it first, or use --stop"));
     }
     let before = &vm.status.orders;
     let restore_from = Some(name);
@@ -154,7 +154,7 @@ pub(crate) fn set_run_state(
 fn task_only(request: &mut Request<'_>, vm: &Object<Vm>, action: Action) -> Result<Admitted> {
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(request.project_ref()?.uid), vm);
-    let task = task::begin(request, &mut txn, action, vm, 0)?;
+    let task = task::start(request, &mut txn, action, vm, 0)?;
     Ok(Admitted::task(txn, task))
 }
 
@@ -180,7 +180,7 @@ fn admit_action(
     };
     let text = format!("{verb} of {} was requested", display_ref(&reference));
     request.record_event(&mut txn, &format!("vm.{verb}"), &reference, text)?;
-    let task = task::begin(request, &mut txn, action, &new, order)?;
+    let task = task::start(request, &mut txn, action, &new, order)?;
     Ok(Admitted::task(txn, task))
 }
 
@@ -222,7 +222,7 @@ fn check_running(vm: &Object<Vm>, participle: &str) -> Result<()> {
     if vm.spec.run == Run::Running && vm.status.state == VmState::Running {
         return Ok(());
     }
-    let error = refused(vm, &format!("is not running and cannot be {participle}"));
+    let error = state_error(vm, &format!("is not running and cannot be {participle}"));
     Err(match vm.status.state {
         VmState::Paused => error.hint("resume it first"),
         VmState::Stopped | VmState::Failed => error.hint("start it"),
@@ -230,7 +230,7 @@ fn check_running(vm: &Object<Vm>, participle: &str) -> Result<()> {
     })
 }
 
-fn refused(vm: &Object<Vm>, reason: &str) -> Error {
+fn state_error(vm: &Object<Vm>, reason: &str) -> Error {
     Error::conflict(format!("VM \"{}\" {reason}", vm.name()))
 }
 

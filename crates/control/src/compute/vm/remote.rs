@@ -178,12 +178,12 @@ pub(super) fn migrate(
     let new = put_spec(&mut txn, request.state, vm, vm.clone(), None)?;
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
     object::put_section(&mut txn, request.state, &vm_key, RELOCATION, &relocation, Vec::new())?;
-    let task = task::begin(request, &mut txn, Action::Migrate, &new, 0)?;
+    let task = task::start(request, &mut txn, Action::Migrate, &new, 0)?;
     Ok(Admitted::task(txn, task))
 }
 
 /// A task is done once the gateway has carried out all of the task's generation.
-pub(crate) fn verdict(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
+pub(crate) fn evaluate_task(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     let Some(runtime) = &vm.status.runtime else { return Verdict::Wait };
     let generation = task.spec.generation;
     if let Some(failure) = runtime.failure.as_ref().filter(|it| it.generation >= generation) {

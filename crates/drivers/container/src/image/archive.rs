@@ -150,12 +150,12 @@ impl ArchiveWriter {
     }
 
     pub async fn add(&mut self, name: &str, bytes: &[u8]) -> Result<()> {
-        self.begin(name, bytes.len() as u64).await?;
+        self.start_entry(name, bytes.len() as u64).await?;
         self.write(bytes).await?;
         self.end(bytes.len() as u64).await
     }
 
-    pub async fn begin(&mut self, name: &str, size: u64) -> Result<()> {
+    pub async fn start_entry(&mut self, name: &str, size: u64) -> Result<()> {
         let mut header = Header::new_gnu();
         header.set_path(name).map_err(io_error(&self.path))?;
         header.set_entry_type(EntryType::Regular);

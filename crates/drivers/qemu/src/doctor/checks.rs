@@ -23,7 +23,7 @@ pub fn qemu(version: Option<&str>, qemu_img: Option<&str>) -> Finding {
     let what = "QEMU";
     let Some(line) = version else {
         // Debian's QEMU conflicts with newer tools from backports.
-        let newer = qemu_img.and_then(numbers).is_some_and(|(major, _)| major > QEMU_MIN.0);
+        let newer = qemu_img.and_then(parse_version).is_some_and(|(major, _)| major > QEMU_MIN.0);
         let todo = if newer {
             "apt install -t bookworm-backports qemu-system-x86"
         } else {
@@ -31,7 +31,7 @@ pub fn qemu(version: Option<&str>, qemu_img: Option<&str>) -> Finding {
         };
         return fail(what, "QEMU is not installed: guests cannot run", todo);
     };
-    match numbers(line) {
+    match parse_version(line) {
         Some(found) if found >= QEMU_MIN => ok(what, line),
         _ => warn(what, format!("{line} is older than 7.2, which is not tested"), "update QEMU"),
     }
@@ -199,14 +199,14 @@ pub fn cgroups(unified: bool, memory_v1: bool, root: bool) -> Finding {
 
 pub fn kernel(release: &str) -> Finding {
     let what = "kernel";
-    match numbers(release) {
+    match parse_version(release) {
         Some(found) if found >= KERNEL_MIN => ok(what, format!("Linux {release}")),
         _ => warn(what, format!("Linux {release} is older than 5.9"), "update the kernel"),
     }
 }
 
 /// The first `MAJOR.MINOR` of a text.
-fn numbers(text: &str) -> Option<(u32, u32)> {
+fn parse_version(text: &str) -> Option<(u32, u32)> {
     text.split_whitespace().find_map(|word| {
         let mut parts = word.split(|c: char| !c.is_ascii_digit());
         Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
@@ -232,10 +232,10 @@ mod tests {
     #[test]
     fn versions_are_parsed_from_program_output() {
         let debian = "QEMU emulator version 7.2.15 (Debian 1:7.2+dfsg-7+deb12u13)";
-        assert_eq!(numbers(debian), Some((7, 2)));
-        assert_eq!(numbers("qemu-img version 10.0.2 (x)"), Some((10, 0)));
-        assert_eq!(numbers("6.1.0-35-cloud-amd64"), Some((6, 1)));
-        assert_eq!(numbers("nothing here"), None);
+        assert_eq!(parse_version(debian), Some((7, 2)));
+        assert_eq!(parse_version("qemu-img version 10.0.2 (x)"), Some((10, 0)));
+        assert_eq!(parse_version("6.1.0-35-cloud-amd64"), Some((6, 1)));
+        assert_eq!(parse_version("nothing here"), None);
         assert_eq!(qemu(Some(debian), None).verdict, Verdict::Ok);
         assert_eq!(qemu(Some("QEMU emulator version 6.2.0"), None).verdict, Verdict::Warn);
         assert_eq!(kernel("5.4.0-generic").verdict, Verdict::Warn);

@@ -98,7 +98,7 @@ impl Layout {
     }
 
     /// Records that a change is about to be made.
-    pub fn begin(&mut self, change: &LiveChange) {
+    pub fn start_change(&mut self, change: &LiveChange) {
         match change {
             LiveChange::Attach(disk) => self.reserve_slot(disk.name.as_str()),
             LiveChange::Cpus(_)
@@ -299,7 +299,7 @@ mod tests {
     #[test]
     fn an_interrupted_change_is_undone_if_the_spec_was_reverted() {
         let mut guest = booted(json!({"cpus": 2}));
-        guest.layout.as_mut().unwrap().begin(&LiveChange::Cpus(4));
+        guest.layout.as_mut().unwrap().start_change(&LiveChange::Cpus(4));
         assert!(guest.is_changing());
         assert_eq!(converge(&mut guest, json!({"cpus": 2})), [LiveChange::Cpus(2)]);
         assert!(!guest.is_changing());

@@ -84,19 +84,19 @@ pub fn vmdk_extents(content: &[u8]) -> Result<Vec<Extent>> {
         } else if let Some((key, value)) = lower.split_once('=') {
             let (key, value) = (key.trim(), value.trim().trim_matches('"'));
             if key == "parentfilenamehint" || key == "parentcid" && value != "ffffffff" {
-                return Err(refused("names a parent disk, so it is only a snapshot"));
+                return Err(descriptor_error("names a parent disk, so it is only a snapshot"));
             }
         }
     }
     if !(1..=FILES_MAX).contains(&extents.len()) {
-        return Err(refused(&format!("has {} extents", extents.len())));
+        return Err(descriptor_error(&format!("has {} extents", extents.len())));
     }
     Ok(extents)
 }
 
 /// Parses `ACCESS SECTORS TYPE ["FILE" [OFFSET]]`.
 fn parse_extent(line: &str) -> Result<Extent> {
-    let invalid = || refused(&format!("has an invalid extent: {}", printable(line)));
+    let invalid = || descriptor_error(&format!("has an invalid extent: {}", printable(line)));
     let mut parts = line.splitn(3, '"');
     let mut fields = parts.next().unwrap_or_default().split_whitespace().skip(1);
     let sectors = fields.next().and_then(|text| text.parse().ok()).filter(|sectors| *sectors > 0);
@@ -111,7 +111,7 @@ fn parse_extent(line: &str) -> Result<Extent> {
     let data = match kind.as_str() {
         "FLAT" | "VMFS" => ExtentData::Flat { file, offset },
         "SPARSE" => ExtentData::Sparse { file },
-        _ => return Err(refused(&format!("has an extent of type {}", printable(&kind)))),
+        _ => return Err(descriptor_error(&format!("has an extent of type {}", printable(&kind)))),
     };
     Ok(Extent { sectors, data })
 }
@@ -147,7 +147,7 @@ pub fn printable(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(100).collect()
 }
 
-fn refused(what: &str) -> Error {
+fn descriptor_error(what: &str) -> Error {
     Error::invalid("spec.source", format!("the VMDK disk {what}")).hint(FLATTEN_HINT)
 }
 

@@ -22,13 +22,13 @@ pub fn expiry(config: &Config) -> Option<Time> {
 /// Reads `notAfter` from an X.509 certificate (RFC 5280, section 4.1).
 fn not_after(der: &[u8]) -> Option<Time> {
     const VERSION_TAG: u8 = 0xa0;
-    let mut fields = split(split(der)?.0)?.0;
+    let mut fields = split_element(split_element(der)?.0)?.0;
     // The serial number, the signature algorithm and the issuer precede the validity.
     for _ in 0..3 + usize::from(fields.first() == Some(&VERSION_TAG)) {
-        fields = split(fields)?.1;
+        fields = split_element(fields)?.1;
     }
-    let after_start = split(split(fields)?.0)?.1;
-    let text = std::str::from_utf8(split(after_start)?.0).ok()?;
+    let after_start = split_element(split_element(fields)?.0)?.1;
+    let text = std::str::from_utf8(split_element(after_start)?.0).ok()?;
     let century = match text.len() {
         13 if text < "50" => "20",
         13 => "19",
@@ -39,7 +39,7 @@ fn not_after(der: &[u8]) -> Option<Time> {
 }
 
 /// The content of the first DER element, and the bytes after it.
-fn split(der: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_element(der: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = match der {
         [_, length @ 0..=0x7f, rest @ ..] | [_, 0x81, length, rest @ ..] => {
             (u16::from(*length), rest)

@@ -6,7 +6,7 @@ use novacron_model::storage::pool::{PoolKind, PoolSpec, RbdPool};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::writer::{self, begin_move, create_pool, outcome, pool_of};
+use super::writer::{self, create_pool, outcome, pool_of, start_move};
 use super::{block_pools, pool_contract};
 use crate::cluster::membership::three_voters;
 use crate::migration::live::node_of;
@@ -61,7 +61,7 @@ fn a_guest_and_a_move_wait_until_ceph_is_back() {
 
     writer::start(&daemon, "ceph", &[]);
     let pid = pid_of(&daemon.vm("web"));
-    let task = begin_move(&daemon, "default", "1MiB");
+    let task = start_move(&daemon, "default", "1MiB");
     ceph.signal(Signal::STOP);
     daemon.until(&POOL, "unreachable", is_failed);
     daemon.run(&["volume", "create", "local", "--size", "8MiB"]);

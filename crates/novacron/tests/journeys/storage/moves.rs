@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::writer::{
-    self, VOLUME, backup_is_incremental, begin_move, create_pool, outcome, pool_of,
+    self, VOLUME, backup_is_incremental, create_pool, outcome, pool_of, start_move,
 };
 use crate::cluster::membership::three_voters;
 use crate::node::disk_full::SmallDisk;
@@ -82,7 +82,7 @@ fn a_volume_moves_with_its_snapshots_and_change_tracking() {
 #[test]
 fn a_cancelled_move_and_one_whose_target_fills_up_change_nothing() {
     let daemon = started();
-    let task = begin_move(&daemon, "default", "1MiB");
+    let task = start_move(&daemon, "default", "1MiB");
     let message = daemon.fails_with(4, &["volume", "resize", "data", "1GiB"]);
     assert!(message.contains("is moving to pool \"default\""), "{message}");
     daemon.cli(&["task", "cancel", &task]);
@@ -98,7 +98,7 @@ fn a_cancelled_move_and_one_whose_target_fills_up_change_nothing() {
         daemon.until(&["pool", "show", "small"], "free space", |pool| {
             pool["status"]["usage"]["free"].as_u64().unwrap() > 16 << 20
         });
-        let task = begin_move(&daemon, "small", "1MiB");
+        let task = start_move(&daemon, "small", "1MiB");
         disk.fill(0);
         let result = outcome(&daemon, &task);
         assert_eq!(result["error"]["code"], "storage_full", "{result}");
@@ -161,7 +161,7 @@ fn kill_during_move(daemon: &mut Daemon, step: Step, victim: Victim) {
     let (vm, from, to) = (daemon.vm("web"), pool_of(daemon), other_pool(daemon));
     let source = files(daemon, &from).remove(0);
     let source = (step == Step::Switched).then(|| Undeletable::new(source));
-    let task = begin_move(daemon, to, "3MiB");
+    let task = start_move(daemon, to, "3MiB");
     if step == Step::Switched {
         daemon.until(&VOLUME, "the switch", |volume| volume["spec"]["pool"] == to);
         writer::wait_for_writes(daemon);

@@ -99,7 +99,7 @@ pub fn pool_of(daemon: &Daemon) -> String {
 }
 
 /// Starts a slow move, waits until it has copied some data, and returns its task.
-pub fn begin_move(daemon: &Daemon, pool: &str, bandwidth: &str) -> String {
+pub fn start_move(daemon: &Daemon, pool: &str, bandwidth: &str) -> String {
     daemon.run(&["volume", "move", "data", "--pool", pool, "--bandwidth", bandwidth, "--no-wait"]);
     let task = daemon.json(&VOLUME)["status"]["moving"]["task"].as_str().unwrap().to_owned();
     daemon.until(&["task", "show", &task], "progress", |task| {
@@ -110,7 +110,7 @@ pub fn begin_move(daemon: &Daemon, pool: &str, bandwidth: &str) -> String {
 
 /// Kills the daemon in the middle of a move, which the next daemon must finish.
 pub fn move_with_a_crash(daemon: &mut Daemon, pool: &str) {
-    let task = begin_move(daemon, pool, "1MiB");
+    let task = start_move(daemon, pool, "1MiB");
     daemon.kill();
     daemon.up();
     let result = outcome(daemon, &task);

@@ -80,7 +80,7 @@ pub(super) fn target(reporter: &Reporter<'_>) -> Option<Decision> {
         let why = migration_state.local_error.clone().map_or_else(guest_exited, |(_, why)| why);
         return Some(reporter.report_failure(why));
     };
-    if let Some(error) = starved(reporter) {
+    if let Some(error) = page_timeout_error(reporter) {
         return Some(unchanged(view, Step::Do(Effect::AbortPostCopy(error))));
     }
     if !guest.observed.partial && !migration_state.transferring {
@@ -94,11 +94,12 @@ pub(super) fn target(reporter: &Reporter<'_>) -> Option<Decision> {
 
 /// The reason why the target's guest will never get all its memory, once that is certain or the
 /// wait has timed out.
-pub(super) fn starved(reporter: &Reporter<'_>) -> Option<Error> {
+pub(super) fn page_timeout_error(reporter: &Reporter<'_>) -> Option<Error> {
     let (view, from) = (reporter.view, &reporter.migration.from);
     let waited = view.uptime.saturating_sub(view.local_state.migration.starved_since?);
     // The source's last data may not have been read yet.
-    if reporter.other().is_some_and(|source| source.error.is_some()) && waited >= TIMEOUT / 10 {
+    if reporter.peer_report().is_some_and(|source| source.error.is_some()) && waited >= TIMEOUT / 10
+    {
         return Some(Error::unavailable(format!("node \"{from}\" stopped serving guest memory")));
     }
     let message = format!("no data received from node \"{from}\" for {} s", TIMEOUT.as_secs());
@@ -106,7 +107,7 @@ pub(super) fn starved(reporter: &Reporter<'_>) -> Option<Error> {
 }
 
 /// Kills a guest that still lacks memory after its migration has ended, because none will arrive.
-pub(super) fn abandoned(view: &View<'_>) -> Option<Decision> {
+pub(super) fn kill_if_abandoned(view: &View<'_>) -> Option<Decision> {
     let waited = view.uptime.saturating_sub(view.local_state.migration.starved_since?);
     // The hypervisor may just be slow to report that the memory is complete.
     let is_certain = waited >= TIMEOUT || view.guest?.observed.phase != Phase::Incoming;

@@ -104,7 +104,7 @@ fn admit(
     let vm_key = put_placed(request, &mut txn, hypervisor, host, &vm)?;
     let status = RemoteStatus { name, source, adopted: false, vm: None };
     object::put_section(&mut txn, request.state, &vm_key, REMOTE, &status, Vec::new())?;
-    let task = task::begin(request, &mut txn, Action::Create, &vm, 0)?;
+    let task = task::start(request, &mut txn, Action::Create, &vm, 0)?;
     Ok(Admitted::task(txn, task))
 }
 
