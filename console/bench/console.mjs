@@ -1,5 +1,5 @@
-// Measures the console against a real server: the weight of its scripts, the first useful paint, and how
-// smoothly a list of VMs scrolls while they change. Prints one line of JSON for each figure, to be read by
+// Measures the console against a real server: the size of its scripts, the first useful paint, and how
+// smoothly a list of VMs scrolls while they change. Prints one line of JSON for each result, to be read by
 // `cargo xtask bench console`. NOVACRON_BIN names the binary.
 import { FIRST_SCRIPTS_MAX_KIB, scriptSizes } from '../e2e/support/scripts.mjs'
 import { until, TestServer } from '../e2e/support/server.mjs'
@@ -9,54 +9,54 @@ const CHANGES_PER_S = 200
 const SCROLL_MS = 15_000
 const PAINTS = 9
 
-const report = (figure) => console.log(JSON.stringify(figure))
+const report = (result) => console.log(JSON.stringify(result))
 
 /** The compressed scripts that the first page needs, and the total of all scripts. */
-async function weigh() {
+async function measureScripts() {
   const { first, total } = await scriptSizes()
-  const beside = `Brotli; all scripts: ${total.toFixed(0)} KiB`
-  report({ what: 'scripts of the first page, compressed', measured: first, goal: FIRST_SCRIPTS_MAX_KIB, unit: 'KiB', beside })
+  const details = `Brotli; all scripts: ${total.toFixed(0)} KiB`
+  report({ title: 'scripts of the first page, compressed', measured: first, goal: FIRST_SCRIPTS_MAX_KIB, unit: 'KiB', details })
 }
 
-/** From the navigation's start, with nothing cached, to a page that shows what it is for. */
-async function paint(server, cookies, what, place, useful) {
+/** Measures the time from navigation, with an empty cache, until the `useful` selector matches. */
+async function paint(server, cookies, name, path, useful) {
   const times = []
   for (let n = 0; n < PAINTS; n++) {
     const context = await server.browser.newContext({ viewport: { width: 1280, height: 800 } })
     await context.addCookies(cookies)
     await context.addInitScript((selector) => {
-      const look = () => {
-        if (!document.querySelector(selector)) return requestAnimationFrame(look)
+      const poll = () => {
+        if (!document.querySelector(selector)) return requestAnimationFrame(poll)
         // The frame after the one that drew it.
         requestAnimationFrame(() => (window.useful = performance.now()))
       }
-      requestAnimationFrame(look)
+      requestAnimationFrame(poll)
     }, useful)
     const page = await context.newPage()
-    await page.goto(server.base + place)
+    await page.goto(server.base + path)
     const value = await page.waitForFunction(() => window.useful)
     times.push(await value.jsonValue())
     await context.close()
   }
   times.sort((a, b) => a - b)
-  const beside = `median of ${PAINTS}, worst ${times.at(-1).toFixed(0)} ms`
-  report({ what: `first useful paint, ${what}`, measured: times[PAINTS >> 1], goal: 500, unit: 'ms', beside })
+  const details = `median of ${PAINTS}, worst ${times.at(-1).toFixed(0)} ms`
+  report({ title: `first useful paint, ${name}`, measured: times[PAINTS >> 1], goal: 500, unit: 'ms', details })
 }
 
-/** Changes labels at a steady rate until it is told to end; says how many per second there were. */
+/** Changes labels at a steady rate. The returned function stops that and returns the changes per second. */
 function churn(server, cookies) {
   const headers = { origin: server.base, cookie: cookies.map((each) => `${each.name}=${each.value}`).join('; '), 'content-type': 'application/merge-patch+json' }
-  const begun = performance.now()
+  const started = performance.now()
   let [sent, done, ended] = [0, 0, false]
   const worker = async () => {
     while (!ended) {
-      const ahead = begun + (sent * 1000) / CHANGES_PER_S - performance.now()
+      const ahead = started + (sent * 1000) / CHANGES_PER_S - performance.now()
       const n = sent++
       if (ahead > 0) await new Promise((resolve) => setTimeout(resolve, ahead))
       const body = JSON.stringify({ meta: { labels: { wave: String(n % 7) } } })
-      const answer = await fetch(`${server.base}/v1/projects/default/vms/vm-${(n * 37) % VMS}`, { method: 'PATCH', headers, body })
-      if (!answer.ok) throw new Error(await answer.text())
-      await answer.arrayBuffer()
+      const response = await fetch(`${server.base}/v1/projects/default/vms/vm-${(n * 37) % VMS}`, { method: 'PATCH', headers, body })
+      if (!response.ok) throw new Error(await response.text())
+      await response.arrayBuffer()
       done += 1
     }
   }
@@ -64,25 +64,25 @@ function churn(server, cookies) {
   return async () => {
     ended = true
     await Promise.all(workers)
-    return (done * 1000) / (performance.now() - begun)
+    return (done * 1000) / (performance.now() - started)
   }
 }
 
-/** Scrolls the list down and up, a little each frame, and takes the time between frames. */
+/** Scrolls the list down and up, a little each frame, and measures the time between frames. */
 function scroll(page) {
   return page.evaluate(
     (duration) =>
       new Promise((resolve) => {
         const box = document.querySelector('[data-table]')
         const frames = []
-        let [begun, last, step] = [0, 0, 60]
+        let [started, last, step] = [0, 0, 60]
         const frame = (now) => {
-          begun ||= now
+          started ||= now
           if (last) frames.push(now - last)
           last = now
           box.scrollTop += step
           if (box.scrollTop <= 0 || box.scrollTop + box.clientHeight >= box.scrollHeight - 1) step = -step
-          if (now - begun < duration) requestAnimationFrame(frame)
+          if (now - started < duration) requestAnimationFrame(frame)
           else resolve(frames)
         }
         requestAnimationFrame(frame)
@@ -91,22 +91,22 @@ function scroll(page) {
   )
 }
 
-async function smooth(server, page, cookies) {
+async function measureScrolling(server, page, cookies) {
   await page.goto(`${server.base}/p/default/vms`)
   await page.locator('tr[data-name]').first().waitFor()
-  const end = churn(server, cookies)
+  const stop = churn(server, cookies)
   await scroll(page) // once to warm up
   const frames = (await scroll(page)).sort((a, b) => a - b)
-  const rate = await end()
+  const rate = await stop()
   const at = (share) => frames[Math.min(frames.length - 1, Math.floor(frames.length * share))]
-  const beside = `median ${at(0.5).toFixed(1)} ms, ${rate.toFixed(0)} changes/s`
-  report({ what: `frame while ${VMS} VMs are scrolled, p99`, measured: at(0.99), goal: 50, unit: 'ms', beside })
+  const details = `median ${at(0.5).toFixed(1)} ms, ${rate.toFixed(0)} changes/s`
+  report({ title: `frame while ${VMS} VMs are scrolled, p99`, measured: at(0.99), goal: 50, unit: 'ms', details })
 }
 
-await weigh()
-// One session makes all the changes here, more than the usual rates let it.
+await measureScripts()
+// One session makes all the changes, which would exceed the default rate limits.
 const settings = '[rates]\ntoken = 0\nuser = 0\naddress = 0\n'
-const server = await TestServer.start({ hosts: 20, settings }) // room for a thousand
+const server = await TestServer.start({ hosts: 20, settings }) // capacity for 1,000 VMs
 try {
   const page = await server.newPage()
   const cookies = await page.context().cookies()
@@ -120,7 +120,7 @@ try {
   })
   await paint(server, cookies, 'overview', '/p/default', 'main [role=meter]')
   await paint(server, cookies, 'list of VMs', '/p/default/vms', 'tr[data-name]')
-  await smooth(server, page, cookies)
+  await measureScrolling(server, page, cookies)
 } finally {
   await server.end()
 }

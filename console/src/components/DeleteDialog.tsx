@@ -38,7 +38,7 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
   const [busy, setBusy] = useState(false)
   const [first] = targets
   const one = targets.length === 1 ? first : undefined
-  const what = one ? (called ?? `${displayKind(one.kind)} ${one.name}`) : `${targets.length} objects`
+  const subject = one ? (called ?? `${displayKind(one.kind)} ${one.name}`) : `${targets.length} objects`
   const phrase = targets.length > 1 ? `${verb.toLowerCase()} ${targets.length}` : unprotect ? first?.name : undefined
   const unseen = Math.max(0, targets.length - PREVIEWED_MAX)
   const preview = useQuery({
@@ -58,13 +58,13 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
     const failures = await forEachOf(targets, (target) => remove(target, { force, unprotect }))
     const [failure] = failures
     if (failure) notifyError(`Cannot delete ${failure.item.name}${failures.length > 1 ? ` and ${failures.length - 1} more` : ''}`, failure.error)
-    else notify({ tone: 'ok', title: `${verb.slice(0, -1)}ing ${what}` })
+    else notify({ tone: 'ok', title: `${verb.slice(0, -1)}ing ${subject}` })
     onClose()
     if (failures.length < targets.length) onDone?.()
   }
   return (
     <Dialog
-      title={`${verb} ${what}?`} onClose={onClose}
+      title={`${verb} ${subject}?`} onClose={onClose}
       footer={
         <>
           <button type="button" className="btn" data-autofocus="" onClick={onClose}>
@@ -93,7 +93,7 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
         <Skeleton rows={2} />
       )}
       {kept.length > 0 && <p className="mt-4">Skipped because protected: {kept.join(', ')}.</p>}
-      {unprotect && <p className="mt-4 text-warn">{what} is protected against deletion.</p>}
+      {unprotect && <p className="mt-4 text-warn">{subject} is protected against deletion.</p>}
       {needsForce && (
         <label className="mt-4 flex items-start gap-2">
           <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={force} onChange={(event) => setForce(event.target.checked)} />

@@ -65,5 +65,5 @@ fn format_finding(finding: &Finding) -> String {
     let label =
         if stdout().is_terminal() { format!("\u{1b}[{colour}m{label}\u{1b}[0m") } else { label };
     let todo = finding.todo.as_ref().map(|todo| format!("\n{:20}{todo}", ""));
-    format!("{label}  {:<12}  {}{}", finding.what, finding.sentence, todo.unwrap_or_default())
+    format!("{label}  {:<12}  {}{}", finding.check, finding.sentence, todo.unwrap_or_default())
 }

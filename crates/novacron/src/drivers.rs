@@ -116,7 +116,7 @@ fn engines(settings: &ContainerSettings) -> Vec<Arc<dyn Engine>> {
 /// Adds the container engines to the findings of `doctor`, and drops those of a disabled QEMU.
 pub async fn update_findings(config: &Config, findings: &mut Vec<Finding>) {
     if !config.qemu.enabled {
-        findings.retain(|finding| !QEMU_CHECKS.contains(&finding.what));
+        findings.retain(|finding| !QEMU_CHECKS.contains(&finding.check));
     }
     let engines = engines(&config.containers);
     for engine in &engines {
@@ -124,7 +124,7 @@ pub async fn update_findings(config: &Config, findings: &mut Vec<Finding>) {
             Ok(version) => (Verdict::Ok, format!("version {version}"), None),
             Err(error) => (Verdict::Fail, error.message, error.hint),
         };
-        findings.push(Finding { what: engine.driver().as_str(), verdict, sentence, todo });
+        findings.push(Finding { check: engine.driver().as_str(), verdict, sentence, todo });
     }
     let programs =
         [("slirp4netns", "slirp4netns", "user networks"), ("mke2fs", "e2fsprogs", "volumes")];
@@ -132,7 +132,7 @@ pub async fn update_findings(config: &Config, findings: &mut Vec<Finding>) {
         if !engines.is_empty() && find_program(program).is_none() {
             let sentence = format!("{program} is not installed: containers cannot use {feature}");
             let todo = Some(format!("apt install {package}"));
-            findings.push(Finding { what: "containers", verdict: Verdict::Warn, sentence, todo });
+            findings.push(Finding { check: "containers", verdict: Verdict::Warn, sentence, todo });
         }
     }
 }

@@ -71,10 +71,10 @@ async fn start_worker(args: &Args, index: usize, token: &JoinString) -> Result<S
         ..Timing::default()
     };
     let machine = SimNode::new(name, Options { timing, ..Options::default() });
-    let keeper = Arc::new(SimWatchdog::new(machine.world.clone(), 1.0));
+    let watchdog = Arc::new(SimWatchdog::new(machine.world.clone(), 1.0));
     let agent = AgentConfig {
         secrets: uplink.clone(),
-        leasing: Some(LeaseConfig { lessor: uplink, watchdog: keeper }),
+        leasing: Some(LeaseConfig { lessor: uplink, watchdog }),
         ..machine.config()
     };
     let store: Arc<dyn Store> = store;

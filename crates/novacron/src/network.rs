@@ -65,12 +65,12 @@ pub async fn create_default(settings: &Settings, store: &dyn Store) -> Result<()
 
 /// Whether managed networks work on this host, and which other firewalls are in their way.
 pub fn findings() -> Vec<Finding> {
-    let warning = |what, sentence, todo| Finding { what, verdict: Verdict::Warn, sentence, todo };
+    let warning = |check, sentence, todo| Finding { check, verdict: Verdict::Warn, sentence, todo };
     if let Err(error) = LinuxNetworks::check_requirements() {
         return vec![warning("networks", error.message, error.hint)];
     }
     let sentence = "managed networks are available".to_owned();
-    let available = Finding { what: "networks", verdict: Verdict::Ok, sentence, todo: None };
+    let available = Finding { check: "networks", verdict: Verdict::Ok, sentence, todo: None };
     let obstacles = firewalls::find().into_iter();
     let obstacles = obstacles.map(|found| warning("firewall", found.problem, Some(found.advice)));
     std::iter::once(available).chain(obstacles).collect()

@@ -70,9 +70,9 @@ fn lease_config(
 ) -> Result<LeaseConfig> {
     let (dir, reset) = (data.path().join("keeper"), config.ha.reset);
     let watchdog_dir = dir.clone();
-    let keeper =
+    let process =
         ProcessWatchdog::open(&dir, move |number| watchdog::start(&watchdog_dir, number, reset))?;
-    Ok(LeaseConfig { lessor, watchdog: Arc::new(keeper) })
+    Ok(LeaseConfig { lessor, watchdog: Arc::new(process) })
 }
 
 fn timing(config: &Config) -> Timing {

@@ -36,10 +36,10 @@ pub async fn update_findings(settings: &Settings, findings: &mut Vec<Finding>) {
         return;
     }
     // The check of Xen also covers the privileges.
-    findings.retain(|finding| !QEMU_CHECKS.contains(&finding.what) && finding.what != "rights");
+    findings.retain(|finding| !QEMU_CHECKS.contains(&finding.check) && finding.check != "rights");
     let (verdict, sentence, todo) = match novacron_driver_xen::check_host().await {
         Ok(version) => (Verdict::Ok, format!("this host is the dom0 of Xen {version}"), None),
         Err(error) => (Verdict::Fail, error.message, error.hint),
     };
-    findings.insert(0, Finding { what: "Xen", verdict, sentence, todo });
+    findings.insert(0, Finding { check: "Xen", verdict, sentence, todo });
 }

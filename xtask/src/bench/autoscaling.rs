@@ -57,9 +57,9 @@ fn replay(report: &mut Report) -> Result<()> {
         let result = simulate(&daemon, &file, step, capacity)?;
         let [policy, hpa] = ["policy", "hpa"]
             .map(|rule| result[rule]["under_provisioned"].as_f64().unwrap_or(f64::NAN));
-        let what = format!("time under-provisioned vs. HPA at equal VM-hours, {name}");
+        let title = format!("time under-provisioned vs. HPA at equal VM-hours, {name}");
         let details = format!("{policy:.1} % against {hpa:.1} % of the time");
-        report.at_most(&what, policy / hpa, if is_seasonal { 0.5 } else { 1.0 }, "×", &details);
+        report.at_most(&title, policy / hpa, if is_seasonal { 0.5 } else { 1.0 }, "×", &details);
     }
     Ok(())
 }
@@ -91,8 +91,8 @@ fn warm_member(report: &mut Report) -> Result<()> {
     let delays: Result<Vec<f64>> = (0..ROUNDS).map(|_| resume(&daemon, port)).collect();
     daemon.cli(&["scaling-group", "delete", "web", "--yes"])?;
     let details = format!("median of {ROUNDS}, until the first response through the load balancer");
-    let what = "warm member serving after the decision";
-    report.at_most(what, median(&mut delays?), 1000.0, "ms", &details);
+    let title = "warm member serving after the decision";
+    report.at_most(title, median(&mut delays?), 1000.0, "ms", &details);
     Ok(())
 }
 

@@ -45,11 +45,11 @@ pub fn measure(report: &mut Report, wanted: impl Fn(&str) -> bool, rounds: usize
 
 fn against_restic(report: &mut Report, rounds: usize) -> Result<()> {
     let rounds: Vec<Round> = (0..rounds).map(|_| round()).collect::<Result<_>>()?;
-    let mut compare = |what: &str, goal: f64, unit: &str, of: fn(&Round) -> [f64; 2]| {
+    let mut compare = |title: &str, goal: f64, unit: &str, of: fn(&Round) -> [f64; 2]| {
         let [own, restic] = [0, 1]
             .map(|side| median(&mut rounds.iter().map(|it| of(it)[side]).collect::<Vec<_>>()));
         let details = format!("{own:.1} {unit} against {restic:.1} {unit} for 2 GiB");
-        report.at_most(&format!("{what} vs. restic"), own / restic, goal, "×", &details);
+        report.at_most(&format!("{title} vs. restic"), own / restic, goal, "×", &details);
     };
     compare("full backup", 0.7, "s", |it| it.full);
     compare("backup after 1 % scattered writes", 0.1, "s", |it| it.incremental);

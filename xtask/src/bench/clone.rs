@@ -38,11 +38,11 @@ pub fn measure(report: &mut Report) -> Result<()> {
         cloned.push(until_running(&daemon, &name, &format!("{VMS}/source/clone"), &body)?);
     }
     let micro = median(&mut baseline);
-    for (what, mut times) in [("launch of", launched), ("clone of a VM from", cloned)] {
+    for (title, mut times) in [("launch of", launched), ("clone of a VM from", cloned)] {
         let took = median(&mut times);
-        let what = format!("{what} a 10 GiB image → running vs. micro guest");
+        let title = format!("{title} a 10 GiB image → running vs. micro guest");
         let details = format!("{took:.0} ms against {micro:.0} ms");
-        report.at_most(&what, took / micro, 2.0, "×", &details);
+        report.at_most(&title, took / micro, 2.0, "×", &details);
     }
     report.calibrate()
 }

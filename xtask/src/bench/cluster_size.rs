@@ -26,8 +26,8 @@ fn compare(report: &mut Report, nodes: &str, rate: fn(usize) -> Result<f64>) -> 
         small.push(rate(SMALL)?);
     }
     let (large, small) = (median(&mut large), median(&mut small));
-    let what = format!("VM creates with {LARGE} {nodes} vs. {SMALL}");
-    report.at_least(&what, large / small, 0.7, "×", &format!("{large:.0}/s against {small:.0}/s"));
+    let title = format!("VM creates with {LARGE} {nodes} vs. {SMALL}");
+    report.at_least(&title, large / small, 0.7, "×", &format!("{large:.0}/s against {small:.0}/s"));
     Ok(())
 }
 

@@ -9,14 +9,13 @@ use super::daemon;
 use super::report::Report;
 use crate::tidy::root;
 
-/// One line of what `console/bench/console.mjs` prints.
+/// One output line of `console/bench/console.mjs`.
 #[derive(Deserialize)]
 struct Measurement {
-    what: String,
+    title: String,
     measured: f64,
     goal: f64,
     unit: String,
-    #[serde(rename = "beside")]
     details: String,
 }
 
@@ -31,8 +30,8 @@ pub fn measure(report: &mut Report) -> Result<()> {
     ensure!(output.status.success(), "console/bench/console.mjs failed: {}", output.status);
     for line in String::from_utf8(output.stdout)?.lines() {
         let result: Measurement = serde_json::from_str(line).context("invalid measurement")?;
-        let Measurement { what, measured, goal, unit, details } = result;
-        report.at_most(&what, measured, goal, &unit, &details);
+        let Measurement { title, measured, goal, unit, details } = result;
+        report.at_most(&title, measured, goal, &unit, &details);
     }
     Ok(())
 }

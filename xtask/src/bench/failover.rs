@@ -30,10 +30,10 @@ pub fn measure(report: &mut Report) -> Result<()> {
         format!("median of {ROUNDS}, worst {worst:.1} s; lease 5 s")
     };
     let (follower_details, leader_details) = (details(&follower), details(&leader));
-    let what = "HA restart after the loss of a follower";
-    report.at_most(what, median(&mut follower), 8.0, "s", &follower_details);
-    let what = "HA restart after the loss of the leader";
-    report.at_most(what, median(&mut leader), 10.0, "s", &leader_details);
+    let title = "HA restart after the loss of a follower";
+    report.at_most(title, median(&mut follower), 8.0, "s", &follower_details);
+    let title = "HA restart after the loss of the leader";
+    report.at_most(title, median(&mut leader), 10.0, "s", &leader_details);
     report.calibrate()
 }
 

@@ -76,10 +76,10 @@ fn compare(report: &mut Report, daemon: &Daemon) -> Result<()> {
         1 + ROUNDS
     );
     daemon.cli(&["exec", "web", "--", "sh", "-c", &check])?;
-    for (what, (mut ours, mut by_hand)) in [("vCPU", cpus), ("memory", memory)] {
+    for (title, (mut ours, mut by_hand)) in [("vCPU", cpus), ("memory", memory)] {
         let (ours, by_hand) = (median(&mut ours), median(&mut by_hand));
         let details = format!("{ours:.0} ms against {by_hand:.0} ms, medians of {ROUNDS}");
-        report.at_most(&format!("{what} hot-add vs. QMP"), ours / by_hand, 1.2, "×", &details);
+        report.at_most(&format!("{title} hot-add vs. QMP"), ours / by_hand, 1.2, "×", &details);
     }
     Ok(())
 }

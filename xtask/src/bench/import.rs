@@ -37,9 +37,9 @@ pub fn measure(report: &mut Report) -> Result<()> {
             baseline.push(convert(dir.path(), &file, format)?);
         }
         let (novacron, baseline) = (median(&mut novacron), median(&mut baseline));
-        let what = format!("upload and import of a {format} file vs. qemu-img convert");
+        let title = format!("upload and import of a {format} file vs. qemu-img convert");
         let details = format!("{novacron:.0} ms against {baseline:.0} ms for 512 MiB");
-        report.at_least(&what, baseline / novacron, 0.7, "×", &details);
+        report.at_least(&title, baseline / novacron, 0.7, "×", &details);
         fs::remove_file(&file)?;
     }
     measure_ova(report, &daemon, dir.path(), &raw)?;

@@ -13,14 +13,14 @@ pub fn measure(report: &mut Report, daemon: &Daemon, vms: usize) -> Result<()> {
     let page = "/v1/projects/default/vms?limit=100";
     let by_label = format!("{page}&label=tier%3Dweb");
     let one = format!("/v1/projects/default/vms/vm-{:05}", vms / 2);
-    for (what, path, goal) in [
+    for (title, path, goal) in [
         ("page of 100 by name, p99", page, 5.0),
         ("page of 100 by label, p99", by_label.as_str(), 5.0),
         ("one VM by name, p99", one.as_str(), 2.0),
     ] {
         let mut times = timed(daemon, path)?;
         let details = format!("median {:.2} ms, {vms} VMs", median(&mut times));
-        report.at_most(what, percentile(&mut times, 99), goal, "ms", &details);
+        report.at_most(title, percentile(&mut times, 99), goal, "ms", &details);
     }
     report.calibrate()
 }

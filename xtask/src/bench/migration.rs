@@ -48,11 +48,11 @@ pub fn measure(report: &mut Report) -> Result<()> {
         measured?.map(|mut times| (median(&mut times.total), median(&mut times.stalls)));
     for (baseline, how) in [(encrypted, "with TLS"), (baseline, "without TLS")] {
         let details = format!("{:.0} ms against {:.0} ms", novacron.0, baseline.0);
-        let what = format!("migration time vs. plain QEMU {how}");
-        report.at_most(&what, novacron.0 / baseline.0, 1.15, "×", &details);
+        let title = format!("migration time vs. plain QEMU {how}");
+        report.at_most(&title, novacron.0 / baseline.0, 1.15, "×", &details);
         let details = format!("{:.0} ms against {:.0} ms", novacron.1, baseline.1);
-        let what = format!("migration downtime minus that of plain QEMU {how}");
-        report.at_most(&what, novacron.1 - baseline.1, 10.0, "ms", &details);
+        let title = format!("migration downtime minus that of plain QEMU {how}");
+        report.at_most(&title, novacron.1 - baseline.1, 10.0, "ms", &details);
     }
     report.calibrate()
 }

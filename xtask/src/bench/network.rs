@@ -82,8 +82,8 @@ fn throughput(report: &mut Report, lab: &mut Lab) -> Result<()> {
         "{ours:.1} against {plain:.1} Gbit/s, and {bare:.1} on hosts without nftables; \
          medians of {ROUNDS}"
     );
-    let what = "TCP throughput with 100 rules, against a VXLAN bridge without rules";
-    report.at_least(what, ours / plain, 0.9, "×", &details);
+    let title = "TCP throughput with 100 rules, against a VXLAN bridge without rules";
+    report.at_least(title, ours / plain, 0.9, "×", &details);
     Ok(())
 }
 
@@ -150,8 +150,8 @@ fn rule_changes(report: &mut Report, lab: &mut Lab) -> Result<()> {
             }
             times.push(started.elapsed().as_secs_f64());
         }
-        let what = format!("rule change in effect on three nodes, {count} ports");
-        report.at_most(&what, median(&mut times), 1.0, "s", &format!("median of {ROUNDS}"));
+        let title = format!("rule change in effect on three nodes, {count} ports");
+        report.at_most(&title, median(&mut times), 1.0, "s", &format!("median of {ROUNDS}"));
     }
     Ok(())
 }

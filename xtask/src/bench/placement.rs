@@ -20,10 +20,10 @@ pub fn rate(report: &mut Report) -> Result<()> {
             stored.push(result("placements_per_second")?);
         }
         let details = format!("{vms} VMs on {NODES} nodes, median of {ROUNDS}");
-        let what = format!("placements of {vms} VMs through the log");
-        report.at_least(&what, median(&mut stored), 3_000.0, "/s", &details);
-        let what = format!("placements of {vms} VMs, scheduler only");
-        report.at_least(&what, median(&mut alone), 100_000.0, "/s", &details);
+        let title = format!("placements of {vms} VMs through the log");
+        report.at_least(&title, median(&mut stored), 3_000.0, "/s", &details);
+        let title = format!("placements of {vms} VMs, scheduler only");
+        report.at_least(&title, median(&mut alone), 100_000.0, "/s", &details);
     }
     report.calibrate()
 }
@@ -68,16 +68,16 @@ impl Comparison {
     }
 
     /// `deficit` returns the fraction by which its first argument is worse than its second.
-    fn report(&self, report: &mut Report, what: &str, deficit: fn(f64, f64) -> f64) {
+    fn report(&self, report: &mut Report, title: &str, deficit: fn(f64, f64) -> f64) {
         let novacron = mean(&self.novacron);
         let details = format!("{novacron:.2} % against {:.2} %", self.best_mean);
         let on_mean = 100.0 * deficit(novacron, self.best_mean);
-        report.at_most(&format!("{what} the best rule, mean"), on_mean, 0.0, "%", &details);
+        report.at_most(&format!("{title} the best rule, mean"), on_mean, 0.0, "%", &details);
         let per_seed =
             self.novacron.iter().zip(&self.best).map(|(novacron, best)| deficit(*novacron, *best));
         let worst = 100.0 * per_seed.fold(f64::NEG_INFINITY, f64::max);
         let details = format!("{} seeds", self.novacron.len());
-        report.at_most(&format!("{what} the best rule, worst seed"), worst, 0.5, "%", &details);
+        report.at_most(&format!("{title} the best rule, worst seed"), worst, 0.5, "%", &details);
     }
 }
 

@@ -27,13 +27,13 @@ pub fn measure(report: &mut Report) -> Result<()> {
     for line in String::from_utf8(cargo.stdout)?.lines() {
         let Comparison { name, novacron, haproxy } = serde_json::from_str(line)?;
         let details = format!("{novacron:.1}; HAProxy {haproxy:.1}");
-        let (what, ratio) = (format!("load balancer vs. HAProxy: {name}"), novacron / haproxy);
+        let (title, ratio) = (format!("load balancer vs. HAProxy: {name}"), novacron / haproxy);
         if name.ends_with('%') {
-            report.at_least(&what, novacron, haproxy.max(99.0), "%", &details);
+            report.at_least(&title, novacron, haproxy.max(99.0), "%", &details);
         } else if name.ends_with("/s") {
-            report.at_least(&what, ratio, 1.0, "×", &details);
+            report.at_least(&title, ratio, 1.0, "×", &details);
         } else {
-            report.at_most(&what, ratio, 1.0, "×", &details);
+            report.at_most(&title, ratio, 1.0, "×", &details);
         }
     }
     report.calibrate()

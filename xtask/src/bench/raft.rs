@@ -29,15 +29,21 @@ const LEADER_KILLS: usize = 10;
 
 /// A load with its minimum rate and maximum p99 latency, both relative to etcd.
 struct Goal {
-    what: &'static str,
+    title: &'static str,
     work: Work,
     clients: usize,
     rate: f64,
     p99: Option<f64>,
 }
 
-const fn goal(what: &'static str, work: Work, clients: usize, rate: f64, p99: Option<f64>) -> Goal {
-    Goal { what, work, clients, rate, p99 }
+const fn goal(
+    title: &'static str,
+    work: Work,
+    clients: usize,
+    rate: f64,
+    p99: Option<f64>,
+) -> Goal {
+    Goal { title, work, clients, rate, p99 }
 }
 
 const GOALS: [Goal; 5] = [
@@ -101,7 +107,7 @@ fn compare(report: &mut Report, both: &[Cluster; 2], goals: &[Goal]) -> Result<(
         let details =
             format!("{our_rate:.0}/s against {etcd_rate:.0}/s; fdatasync {fdatasync:.0}/s");
         report.at_least(
-            &format!("{} vs. etcd", goal.what),
+            &format!("{} vs. etcd", goal.title),
             our_rate / etcd_rate,
             goal.rate,
             "×",
@@ -111,7 +117,7 @@ fn compare(report: &mut Report, both: &[Cluster; 2], goals: &[Goal]) -> Result<(
             let (our_p99, etcd_p99) = (p99(novacron), p99(etcd));
             let details = format!("{our_p99:.2} ms against {etcd_p99:.2} ms");
             report.at_most(
-                &format!("{}, p99 vs. etcd", goal.what),
+                &format!("{}, p99 vs. etcd", goal.title),
                 our_p99 / etcd_p99,
                 limit,
                 "×",

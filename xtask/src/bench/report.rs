@@ -14,7 +14,7 @@ pub struct Report {
 }
 
 struct Row {
-    what: String,
+    title: String,
     measured: String,
     goal: String,
     met: bool,
@@ -32,19 +32,19 @@ impl Report {
     }
 
     /// Records a result that must be at most `goal`, both in `unit`.
-    pub fn at_most(&mut self, what: &str, measured: f64, goal: f64, unit: &str, details: &str) {
-        self.row(what, measured, "≤", goal, unit, details, measured <= goal);
+    pub fn at_most(&mut self, title: &str, measured: f64, goal: f64, unit: &str, details: &str) {
+        self.row(title, measured, "≤", goal, unit, details, measured <= goal);
     }
 
     /// Records a result that must be at least `goal`.
-    pub fn at_least(&mut self, what: &str, measured: f64, goal: f64, unit: &str, details: &str) {
-        self.row(what, measured, "≥", goal, unit, details, measured >= goal);
+    pub fn at_least(&mut self, title: &str, measured: f64, goal: f64, unit: &str, details: &str) {
+        self.row(title, measured, "≥", goal, unit, details, measured >= goal);
     }
 
     #[expect(clippy::too_many_arguments, reason = "one table row, cell by cell")]
     fn row(
         &mut self,
-        what: &str,
+        title: &str,
         value: f64,
         sign: &str,
         goal: f64,
@@ -52,9 +52,9 @@ impl Report {
         details: &str,
         met: bool,
     ) {
-        println!("{what}: {value:.2} {unit} (goal {sign} {goal} {unit}; {details})");
+        println!("{title}: {value:.2} {unit} (goal {sign} {goal} {unit}; {details})");
         self.rows.push(Row {
-            what: what.to_owned(),
+            title: title.to_owned(),
             measured: format!("{value:.2} {unit} ({details})"),
             goal: format!("{sign} {goal} {unit}"),
             met,
@@ -66,7 +66,7 @@ impl Report {
         for row in &self.rows {
             let met = if row.met { "yes" } else { "**no**" };
             let _infallible =
-                writeln!(text, "| {} | {} | {} | {met} |", row.what, row.measured, row.goal);
+                writeln!(text, "| {} | {} | {} | {met} |", row.title, row.measured, row.goal);
         }
         text
     }

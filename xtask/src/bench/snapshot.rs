@@ -52,8 +52,8 @@ pub fn measure(report: &mut Report) -> Result<()> {
         (median(&mut novacron), median(&mut baseline), median(&mut none));
     let details =
         format!("{novacron:.0} ms, frozen; {baseline:.0} ms by QMP; {none:.0} ms without any");
-    let what = "guest pause of a live snapshot minus that of plain QEMU";
-    report.at_most(what, novacron - baseline, 100.0, "ms", &details);
+    let title = "guest pause of a live snapshot minus that of plain QEMU";
+    report.at_most(title, novacron - baseline, 100.0, "ms", &details);
     report.calibrate()
 }
 

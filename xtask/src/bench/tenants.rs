@@ -33,11 +33,11 @@ pub fn measure(report: &mut Report) -> Result<()> {
             (samples(&internal[engine]["rates"])?, samples(&internal[engine]["lags_ms"])?);
         let details = format!("median of {}", rates.len());
         report.at_least(&format!("rows into {engine}"), median(&mut rates), 5000.0, "/s", &details);
-        let (what, details) = (
+        let (title, details) = (
             format!("lag of {engine} at 1,000 commits/s, worst"),
             format!("median {:.0} ms", median(&mut lags)),
         );
-        report.at_most(&what, percentile(&mut lags, 100), 1000.0, "ms", &details);
+        report.at_most(&title, percentile(&mut lags, 100), 1000.0, "ms", &details);
     }
     let [with, without] = alternate(ROUNDS, || creates(true), || creates(false))?;
     let details = format!("{with:.0}/s against {without:.0}/s");
@@ -156,11 +156,11 @@ fn sign_ins(report: &mut Report) -> Result<()> {
         refused(&unknown_user)
     };
     let [unknown, known] = alternate(5 * ROUNDS, another, || refused("ana"))?;
-    let (what, details) = (
+    let (title, details) = (
         "timing difference between an unknown user and a wrong password",
         format!("{unknown:.0} ms against {known:.0} ms"),
     );
-    report.at_most(what, 100.0 * (unknown / known - 1.0).abs(), 10.0, "%", &details);
+    report.at_most(title, 100.0 * (unknown / known - 1.0).abs(), 10.0, "%", &details);
     Ok(())
 }
 

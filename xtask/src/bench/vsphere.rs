@@ -31,8 +31,8 @@ pub fn measure(report: &mut Report) -> Result<()> {
         wait_until(&daemon, "/v1/hypervisors/vc", |it| it["status"]["connection"]["vms"] == VMS)?;
         seconds.push(started.elapsed().as_secs_f64());
     }
-    let what = "first inventory of 1,000 simulated vSphere VMs";
-    report.at_most(what, median(&mut seconds), 10.0, "s", "until all are stored");
+    let title = "first inventory of 1,000 simulated vSphere VMs";
+    report.at_most(title, median(&mut seconds), 10.0, "s", "until all are stored");
 
     let page = daemon.client()?.get("/v1/discovered-vms?limit=1")?;
     let id = page["items"][0]["spec"]["vm"]["id"].as_str().context("no VM was discovered")?;
@@ -43,8 +43,8 @@ pub fn measure(report: &mut Report) -> Result<()> {
     wait_until(&daemon, &path, |it| it["spec"]["vm"]["power"] == "stopped")?;
     let details = format!("stored after {:.1} s", started.elapsed().as_secs_f64());
     let listings = simulator.take_calls()?.iter().filter(|it| it.starts_with("Create")).count();
-    let what = "listings of the inventory after a change in vSphere";
-    report.at_most(what, f64::from(u32::try_from(listings)?), 0.0, "", &details);
+    let title = "listings of the inventory after a change in vSphere";
+    report.at_most(title, f64::from(u32::try_from(listings)?), 0.0, "", &details);
     Ok(())
 }
 

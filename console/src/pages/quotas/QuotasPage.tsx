@@ -13,23 +13,23 @@ import { ListPage } from '../../components/table/ListPage'
 import { isBytes } from './resources'
 import { SetQuota } from './SetQuota'
 
-const amount = (what: string, value: number) => (isBytes(what) ? bytes(value) : String(value))
+const amount = (resource: string, value: number) => (isBytes(resource) ? bytes(value) : String(value))
 
 /** One bar per limit: the hard limit if set, otherwise the soft one. */
 function Bars({ quota: { spec, status } }: { quota: Quota }) {
   const limits = Object.entries({ ...spec.soft, ...spec.hard })
   return (
     <span className="flex flex-wrap gap-x-5 gap-y-1 py-1">
-      {limits.map(([what, limit]) => {
-        const used = status.used?.[what] ?? 0
+      {limits.map(([resource, limit]) => {
+        const used = status.used?.[resource] ?? 0
         const share = percent(used, limit)
-        const tone = share >= 100 ? 'bg-bad' : share > 85 || status.over?.[what] ? 'bg-warn' : 'bg-accent'
+        const tone = share >= 100 ? 'bg-bad' : share > 85 || status.over?.[resource] ? 'bg-warn' : 'bg-accent'
         return (
-          <span key={what} className="flex items-center gap-2">
+          <span key={resource} className="flex items-center gap-2">
             <span className="h-2 w-16 shrink-0 overflow-hidden rounded-full bg-line" aria-hidden="true">
               <span className={`block h-full ${tone}`} style={{ width: `${Math.min(share, 100)}%` }} />
             </span>
-            {what} {amount(what, used)} of {amount(what, limit)}
+            {resource} {amount(resource, used)} of {amount(resource, limit)}
           </span>
         )
       })}

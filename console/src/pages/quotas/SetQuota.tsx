@@ -8,8 +8,8 @@ import { readQuantity } from '../../components/quantity'
 import { QUOTA_RESOURCES, isBytes } from './resources'
 
 /** Returns the limit or an error message. */
-function readLimit(what: string, text: string): number | string {
-  if (isBytes(what)) return readQuantity(text, what === 'memory' ? 'memory' : 'storage')
+function readLimit(resource: string, text: string): number | string {
+  if (isBytes(resource)) return readQuantity(text, resource === 'memory' ? 'memory' : 'storage')
   return /^\d+$/.test(text.trim()) ? Number(text) : 'Enter a whole number'
 }
 
@@ -17,11 +17,11 @@ function readLimit(what: string, text: string): number | string {
 function read(limits: Record<string, string>) {
   const entered: Record<string, number> = {}
   const errors: Record<string, string> = {}
-  for (const [what, text] of Object.entries(limits)) {
+  for (const [resource, text] of Object.entries(limits)) {
     if (!text.trim()) continue
-    const limit = readLimit(what, text)
-    if (typeof limit === 'string') errors[what] = limit
-    else entered[what] = limit
+    const limit = readLimit(resource, text)
+    if (typeof limit === 'string') errors[resource] = limit
+    else entered[resource] = limit
   }
   return { entered, errors }
 }
@@ -47,11 +47,11 @@ export function SetQuota({ onClose }: { onClose: () => void }) {
           <SelectField label="For" data-autofocus="" value={holder} options={holders} error={errorAt(problem, 'meta.name')} onChange={(event) => setHolder(event.target.value)} />
           <fieldset className="grid grid-cols-2 gap-3">
             <legend className="mb-1 text-dim">Hard limits. Empty fields are left unchanged</legend>
-            {[...QUOTA_RESOURCES, 'requests'].map((what) => (
+            {[...QUOTA_RESOURCES, 'requests'].map((resource) => (
               <TextField
-                key={what} label={what === 'requests' ? 'requests per second' : what} inputMode={isBytes(what) ? 'text' : 'numeric'} placeholder={isBytes(what) ? 'such as 64GiB' : undefined} value={limits[what] ?? ''}
-                error={errors[what] ?? errorAt(problem, `spec.hard.${what}`, `spec.${what}`)}
-                onChange={(event) => setLimits((before) => ({ ...before, [what]: event.target.value }))}
+                key={resource} label={resource === 'requests' ? 'requests per second' : resource} inputMode={isBytes(resource) ? 'text' : 'numeric'} placeholder={isBytes(resource) ? 'such as 64GiB' : undefined} value={limits[resource] ?? ''}
+                error={errors[resource] ?? errorAt(problem, `spec.hard.${resource}`, `spec.${resource}`)}
+                onChange={(event) => setLimits((before) => ({ ...before, [resource]: event.target.value }))}
               />
             ))}
           </fieldset>

@@ -2,4 +2,4 @@
 export const QUOTA_RESOURCES = ['vms', 'cpus', 'memory', 'devices', 'volumes', 'storage', 'snapshots', 'images', 'networks', 'addresses', 'floating_ips', 'security_groups', 'security_rules', 'groups', 'load_balancers', 'projects', 'tokens', 'users', 'grants']
 
 /** Shown and entered with a unit, sent in bytes. */
-export const isBytes = (what: string) => what === 'memory' || what === 'storage'
+export const isBytes = (resource: string) => resource === 'memory' || resource === 'storage'

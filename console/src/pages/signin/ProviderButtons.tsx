@@ -3,7 +3,7 @@ import { useEffect, useState } from 'react'
 import { request } from '../../api/client'
 import type { SignInProviders } from '../../api/types'
 import { ProblemBox } from '../../components/Problem'
-import { begin, lastProvider } from './attempt'
+import { startSignIn, lastProvider } from './attempt'
 import { useSubmit } from './useSubmit'
 
 /** Shows the public providers and the last one used, since an organization's provider is not listed. */
@@ -17,7 +17,7 @@ export function ProviderButtons() {
 }
 
 export function ProviderButton({ name, primary }: { name: string; primary?: boolean }) {
-  const { problem, busy, submit } = useSubmit(() => begin(name))
+  const { problem, busy, submit } = useSubmit(() => startSignIn(name))
   return (
     <>
       <button type="button" className={`btn w-full ${primary ? 'btn-primary' : ''}`} disabled={busy} onClick={submit}>

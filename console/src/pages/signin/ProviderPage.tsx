@@ -9,7 +9,7 @@ import { ProviderButton } from './ProviderButtons'
 export function ProviderPage() {
   const navigate = useNavigate()
   const { provider } = useParams({ from: '/signin/$provider' })
-  const [answered] = useState(hasProviderResponse)
+  const [hasResponse] = useState(hasProviderResponse)
   const [error, setError] = useState<unknown>()
   useEffect(() => {
     if (hasProviderResponse()) finish(provider).then((href) => navigate({ href, replace: true })).catch(setError)
@@ -17,7 +17,7 @@ export function ProviderPage() {
   return (
     <SignInLayout title="Sign in to NovaCron">
       {error !== undefined && <ProblemBox error={error} />}
-      {answered && error === undefined ? (
+      {hasResponse && error === undefined ? (
         <p className="text-dim" role="status">
           Signing in …
         </p>

@@ -16,7 +16,7 @@ export function rememberReturnPath(): void {
   if (!/^\/(\/|signin)/.test(location.pathname)) sessionStorage.setItem(WANTED, location.pathname + location.search)
 }
 
-export async function begin(provider: string): Promise<void> {
+export async function startSignIn(provider: string): Promise<void> {
   const { url, attempt } = await request<SignInAttempt>('POST', '/v1/session/attempts', { body: { provider } })
   sessionStorage.setItem(ATTEMPT, attempt)
   location.assign(url)

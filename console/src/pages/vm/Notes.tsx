@@ -7,7 +7,7 @@ import { Section } from './hardware/Section'
 export function Notes({ vm }: { vm: Vm }) {
   return (
     <Section
-      title="Notes" vm={vm} begin={({ spec }) => ({ notes: spec.notes })} read={(form: { notes: string }) => ({ spec: form })}
+      title="Notes" vm={vm} initial={({ spec }) => ({ notes: spec.notes })} read={(form: { notes: string }) => ({ spec: form })}
       fields={({ form, set, problem }) => (
         <TextArea label="Text" rows={6} value={form.notes} error={errorAt(problem, 'spec.notes')} onChange={(event) => set({ notes: event.target.value })} />
       )}

@@ -70,7 +70,7 @@ function Connect({ vm }: { vm: Vm }) {
       <div className="space-y-3">
         {connectLines(vm, location.hostname).map((line) => (
           <div key={line.text}>
-            <p className="mb-1 text-dim">{line.what}</p>
+            <p className="mb-1 text-dim">{line.label}</p>
             <CommandLine text={line.text} />
           </div>
         ))}

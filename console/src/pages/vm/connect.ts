@@ -3,7 +3,7 @@ import type { PortForward, Vm } from '../../api/types'
 import { supports } from './driver'
 
 export interface ConnectLine {
-  what: string
+  label: string
   text: string
 }
 
@@ -13,19 +13,19 @@ export function connectLines(vm: Vm, here: string): ConnectLine[] {
   const lines: ConnectLine[] = []
   for (const port of ports) {
     if (port.guest === 22 && port.protocol !== 'udp')
-      lines.push({ what: `Host port ${port.host} forwards to SSH`, text: `ssh -p ${port.host} ${userOf(vm)}@${hostOf(port, here)}` })
+      lines.push({ label: `Host port ${port.host} forwards to SSH`, text: `ssh -p ${port.host} ${userOf(vm)}@${hostOf(port, here)}` })
     else if ([80, 8080, 3000, 8000].includes(port.guest) && port.protocol !== 'udp')
-      lines.push({ what: `Host port ${port.host} forwards to ${port.guest}`, text: `http://${bracketed(hostOf(port, here))}:${port.host}` })
-    else lines.push({ what: `Host port ${port.host} forwards to ${port.guest}/${port.protocol}`, text: `${bracketed(hostOf(port, here))}:${port.host}` })
+      lines.push({ label: `Host port ${port.host} forwards to ${port.guest}`, text: `http://${bracketed(hostOf(port, here))}:${port.host}` })
+    else lines.push({ label: `Host port ${port.host} forwards to ${port.guest}/${port.protocol}`, text: `${bracketed(hostOf(port, here))}:${port.host}` })
   }
   // The agent does not report which NIC has an address, so offer SSH only if all NICs are bridged.
   const nics = vm.status.runtime?.nics ?? []
   const outside = nics.length > 0 && nics.every((nic) => nic.bridge)
   for (const address of bridgedAddresses(vm))
-    if (outside && !address.startsWith('fe80:')) lines.push({ what: 'Bridged address', text: `ssh ${userOf(vm)}@${address}` })
-    else lines.push({ what: 'Guest address', text: address })
-  if (supports(vm, 'console')) lines.push({ what: 'Serial console', text: `novacron console ${vm.meta.name}` })
-  else if (supports(vm, 'exec')) lines.push({ what: 'Run a command', text: `novacron exec ${vm.meta.name} -- hostname` })
+    if (outside && !address.startsWith('fe80:')) lines.push({ label: 'Bridged address', text: `ssh ${userOf(vm)}@${address}` })
+    else lines.push({ label: 'Guest address', text: address })
+  if (supports(vm, 'console')) lines.push({ label: 'Serial console', text: `novacron console ${vm.meta.name}` })
+  else if (supports(vm, 'exec')) lines.push({ label: 'Run a command', text: `novacron exec ${vm.meta.name} -- hostname` })
   return lines
 }
 

@@ -37,8 +37,9 @@ pub struct Config {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// One or two words: `QEMU`, `disk space`.
-    pub what: &'static str,
+    /// The name of the check: `QEMU`, `disk space`.
+    #[serde(rename = "what")]
+    pub check: &'static str,
     pub verdict: Verdict,
     /// The observation and its consequence, without a full stop.
     pub sentence: String,

@@ -15,9 +15,9 @@ pub fn rate(nodes: usize, size: Size, vms: usize) -> Result<f64> {
     let arrivals = Arrivals::new(1, 1.0).take(vms);
     let vms: Result<Vec<_>> = arrivals.map(|vm| fleet::vm(vm.cpus, vm.memory)).collect();
     let vms = vms?;
-    let began = Instant::now();
+    let started = Instant::now();
     let placed = vms.iter().filter_map(|vm| trial.place(vm)).count();
-    let took = began.elapsed();
+    let took = started.elapsed();
     ensure!(placed == vms.len(), "{placed} of {} VMs found a node", vms.len());
     Ok(f64::from(u32::try_from(placed)?) / took.as_secs_f64())
 }

@@ -46,14 +46,14 @@ async fn measure(dir: &Path, nodes: usize, size: Size, vms: usize) -> Result<f64
     let arrivals = Arrivals::new(1, 1.0).take(vms).enumerate();
     commit(&store, arrivals.map(|(n, vm)| create(&at, n, vm)).collect::<Result<_>>()?).await?;
     let end = CancellationToken::new();
-    let began = Instant::now();
+    let started = Instant::now();
     let planning =
         tokio::spawn(control_loop::run(store.clone(), Arc::new(SystemClock), end.clone()));
     while placed(&store.snapshot()) < i64::try_from(vms)? {
-        ensure!(began.elapsed() < TIMEOUT, "{} of {vms} VMs", placed(&store.snapshot()));
+        ensure!(started.elapsed() < TIMEOUT, "{} of {vms} VMs", placed(&store.snapshot()));
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let took = began.elapsed();
+    let took = started.elapsed();
     end.cancel();
     planning.await?;
     store.shutdown().await;

@@ -24,7 +24,7 @@ const SIZE: Size = Size { cpus: 128, memory: Bytes::gib(1 << 10) };
 async fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let figures = match args[..] {
+    let results = match args[..] {
         ["rate", nodes, vms] => {
             let (nodes, vms) = (nodes.parse()?, vms.parse()?);
             let decisions = decisions::rate(nodes, SIZE, vms)?;
@@ -34,6 +34,6 @@ async fn main() -> Result<()> {
         ["quality"] => packing::compare()?,
         _ => bail!("placement rate NODES VMS | placement quality"),
     };
-    println!("{figures}");
+    println!("{results}");
     Ok(())
 }

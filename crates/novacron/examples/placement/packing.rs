@@ -20,16 +20,16 @@ const UPTO: f64 = 2400.0;
 
 /// Of each rule, seed by seed: hosts in use at 70 % load, CPUs allocated at 130 %; both in percent.
 pub fn compare() -> Result<Value> {
-    let mut figures = json!({});
+    let mut results = json!({});
     for name in Rule::NAMES {
         let (mut hosts, mut cpus) = (Vec::new(), Vec::new());
         for seed in 1..=SEEDS {
             hosts.push(run(seed, 0.7, Rule::new(name)?)?.hosts);
             cpus.push(run(seed, 1.3, Rule::new(name)?)?.cpus);
         }
-        figures[name] = json!({"hosts_in_use": hosts, "cpus_allocated": cpus});
+        results[name] = json!({"hosts_in_use": hosts, "cpus_allocated": cpus});
     }
-    Ok(figures)
+    Ok(results)
 }
 
 /// In percent of all; added up over hours, and on average in the end.
@@ -43,10 +43,10 @@ fn run(seed: u64, load: f64, rule: Rule) -> Result<Used> {
     let mut cluster = Cluster::new(rule);
     let cpus = load * f64::from(CPUS) * f64::from(HOSTS);
     for arrival in Arrivals::new(seed, cpus).take_while(|arrival| arrival.time < UPTO) {
-        cluster.pass(arrival.time)?;
-        cluster.take(arrival)?;
+        cluster.advance(arrival.time)?;
+        cluster.place(arrival)?;
     }
-    cluster.pass(UPTO)?;
+    cluster.advance(UPTO)?;
     let Used { hosts, cpus } = cluster.used;
     Ok(Used { hosts: hosts / (UPTO - FROM), cpus: cpus / (UPTO - FROM) })
 }
@@ -68,7 +68,7 @@ impl Cluster {
         Self { rule, hosts, time: 0.0, used: Used::default(), vms, leaving }
     }
 
-    fn take(&mut self, vm: Arrival) -> Result<()> {
+    fn place(&mut self, vm: Arrival) -> Result<()> {
         let Some(host) = self.rule.choose(&self.hosts, &vm)? else { return Ok(()) };
         self.hosts[host].add(&vm);
         self.leaving.push(Reverse(((vm.time + vm.lifetime).to_bits(), self.vms.len())));
@@ -77,7 +77,7 @@ impl Cluster {
     }
 
     /// Lets VMs go whose time has come.
-    fn pass(&mut self, upto: f64) -> Result<()> {
+    fn advance(&mut self, upto: f64) -> Result<()> {
         while let Some(Reverse((end, number))) = self.leaving.peek().copied() {
             if f64::from_bits(end) > upto {
                 break;

@@ -38,13 +38,13 @@ impl Host {
 
     /// What is free, as parts of a host.
     fn free(&self) -> [f64; 2] {
-        let of = part(self.cpus, self.memory);
+        let of = host_fraction(self.cpus, self.memory);
         [1.0 - of[0], 1.0 - of[1]]
     }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "memory lies far below 2^53 bytes")]
-fn part(cpus: u32, memory: Bytes) -> [f64; 2] {
+fn host_fraction(cpus: u32, memory: Bytes) -> [f64; 2] {
     [f64::from(cpus) / f64::from(CPUS), memory.0 as f64 / MEMORY.0 as f64]
 }
 
@@ -66,9 +66,9 @@ impl Rule {
     pub fn new(name: &str) -> Result<Self> {
         Ok(match name {
             "binpack" => {
-                let at = fleet::state(HOSTS as usize, Size { cpus: CPUS, memory: MEMORY })?;
-                let trial = Simulation::of(&at, PlacementPolicy::Binpack);
-                Self::Binpack(Box::new((trial, fleet::vm(1, Bytes(0))?)))
+                let state = fleet::state(HOSTS as usize, Size { cpus: CPUS, memory: MEMORY })?;
+                let simulation = Simulation::of(&state, PlacementPolicy::Binpack);
+                Self::Binpack(Box::new((simulation, fleet::vm(1, Bytes(0))?)))
             }
             "first-fit" => Self::FirstFit,
             "best-fit" => Self::BestFit,
@@ -79,14 +79,14 @@ impl Rule {
 
     pub fn choose(&mut self, hosts: &[Host], vm: &Arrival) -> Result<Option<usize>> {
         let dot = |free: [f64; 2]| {
-            let asked = part(vm.cpus, vm.memory);
-            free[0] * asked[0] + free[1] * asked[1]
+            let requested = host_fraction(vm.cpus, vm.memory);
+            free[0] * requested[0] + free[1] * requested[1]
         };
         Ok(match self {
             Self::Binpack(ours) => {
-                let (trial, asked) = &mut **ours;
-                (asked.spec.cpus, asked.spec.memory) = (vm.cpus, vm.memory);
-                let node = trial.place(asked);
+                let (simulation, requested) = &mut **ours;
+                (requested.spec.cpus, requested.spec.memory) = (vm.cpus, vm.memory);
+                let node = simulation.place(requested);
                 node.map(|node| node.as_str()[1..].parse().context("a node's number"))
                     .transpose()?
             }
@@ -101,9 +101,9 @@ impl Rule {
     /// The VM has left its host.
     pub fn forget(&mut self, host: usize, vm: &Arrival) -> Result<()> {
         if let Self::Binpack(ours) = self {
-            let (trial, gone) = &mut **ours;
-            (gone.spec.cpus, gone.spec.memory) = (vm.cpus, vm.memory);
-            trial.remove(gone, &fleet::name(host)?);
+            let (simulation, removed) = &mut **ours;
+            (removed.spec.cpus, removed.spec.memory) = (vm.cpus, vm.memory);
+            simulation.remove(removed, &fleet::name(host)?);
         }
         Ok(())
     }

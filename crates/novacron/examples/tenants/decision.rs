@@ -27,31 +27,31 @@ pub async fn micros() -> Result<Vec<f64>> {
             &mut Uuid::now_v7,
         )?)
         .await?;
-    let hand = SimUser { store: store.clone(), clock: Arc::new(SystemClock) };
+    let admin = SimUser { store: store.clone(), clock: Arc::new(SystemClock) };
     let name = |number: usize| format!("n{}", number % USERS);
     for number in 0..USERS {
-        hand.create::<Project>(&name(number), from_value(json!({}))?).await?;
-        hand.create::<User>(&name(number), from_value(json!({}))?).await?;
+        admin.create::<Project>(&name(number), from_value(json!({}))?).await?;
+        admin.create::<User>(&name(number), from_value(json!({}))?).await?;
     }
-    let mut questions = Vec::new();
+    let mut cases = Vec::new();
     for (offset, role) in ROLES.into_iter().enumerate() {
         for number in 0..USERS {
             let uid = object::expect::<User>(&store.snapshot(), None, &name(number))?.meta.uid;
             let (user, project) =
                 (UserRef { name: name(number).parse()?, uid }, name(number + offset));
             let spec = from_value(json!({"role": role, "user": user, "project": project}))?;
-            hand.create::<Grant>(&Uuid::now_v7().to_string(), spec).await?;
-            questions.push((user, project, role != "viewer"));
+            admin.create::<Grant>(&Uuid::now_v7().to_string(), spec).await?;
+            cases.push((user, project, role != "viewer"));
         }
     }
     let start = Permission::find("vm", "start").context("no such permission")?;
-    let timed = questions.iter().map(|(user, project, may)| {
-        let began = Instant::now();
+    let timed = cases.iter().map(|(user, project, allowed)| {
+        let started = Instant::now();
         let decision = UserPermissions::of(&store.snapshot(), user)
             .in_scope(AccessScope::Project(project))
             .has(start);
-        ensure!(decision == *may, "a wrong decision");
-        Ok(began.elapsed().as_secs_f64() * 1e6)
+        ensure!(decision == *allowed, "a wrong decision");
+        Ok(started.elapsed().as_secs_f64() * 1e6)
     });
     timed.collect()
 }

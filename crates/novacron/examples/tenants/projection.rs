@@ -34,22 +34,22 @@ pub async fn measure() -> Result<[Value; 2]> {
         rates[0].push(rate(&store.snapshot(), &own).await?);
         rates[1].push(rate(&own, &other).await?);
     }
-    let keeper = HistorySync::new(own.clone(), store.clone(), || SystemClock.now(), Seconds(0));
-    let (began, pace) = (Instant::now(), Duration::from_millis(1));
+    let sync = HistorySync::new(own.clone(), store.clone(), || SystemClock.now(), Seconds(0));
+    let (started, pace) = (Instant::now(), Duration::from_millis(1));
     let watched = async {
-        tokio::try_join!(lags(&own, began), lags(&other, began), commit(&store, began, pace))
+        tokio::try_join!(lags(&own, started), lags(&other, started), commit(&store, started, pace))
     };
     let (near, far, ()) = tokio::select! {
         lags = watched => lags?,
-        _ = futures::future::join(keeper.run(), mirror(&keeper, &url, drop)) => anyhow::bail!("nobody copies"),
+        _ = futures::future::join(sync.run(), mirror(&sync, &url, drop)) => anyhow::bail!("nobody copies"),
     };
     store.shutdown().await;
     Ok([json!({"rates": rates[0], "lags_ms": near}), json!({"rates": rates[1], "lags_ms": far})])
 }
 
-async fn commit(store: &RaftStore, began: Instant, pace: Duration) -> Result<()> {
+async fn commit(store: &RaftStore, started: Instant, pace: Duration) -> Result<()> {
     let one = |number| async move {
-        tokio::time::sleep_until((began + pace * number).into()).await;
+        tokio::time::sleep_until((started + pace * number).into()).await;
         let (mut txn, uid) = (Txn::new(), Uuid::now_v7());
         let entry = json!({
             "time": SystemClock.now(), "actor": format!("user-{}", number % 100), "address": "10.0.0.7",
@@ -65,13 +65,13 @@ async fn commit(store: &RaftStore, began: Instant, pace: Duration) -> Result<()>
 }
 
 async fn rate(from: &impl Origin, to: &Database) -> Result<f64> {
-    let began = Instant::now();
+    let started = Instant::now();
     let rows = copy(from, to, Stream::Audit, SystemClock.now()).await?;
-    Ok(f64::from(u32::try_from(rows)?) / began.elapsed().as_secs_f64())
+    Ok(f64::from(u32::try_from(rows)?) / started.elapsed().as_secs_f64())
 }
 
 /// Milliseconds since the first entry was due that a database lacks, until it has all.
-async fn lags(database: &Database, began: Instant) -> Result<Vec<u128>> {
+async fn lags(database: &Database, started: Instant) -> Result<Vec<u128>> {
     let mut lags = Vec::new();
     loop {
         let newest = database.newest(Stream::Audit).await?.map_or(0, |head| head.sequence);
@@ -79,7 +79,7 @@ async fn lags(database: &Database, began: Instant) -> Result<Vec<u128>> {
         if there == u64::from(ROWS) {
             return Ok(lags);
         }
-        lags.push(began.elapsed().as_millis().saturating_sub(there.into()));
+        lags.push(started.elapsed().as_millis().saturating_sub(there.into()));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

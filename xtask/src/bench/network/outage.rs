@@ -40,11 +40,11 @@ pub(super) fn measure(report: &mut Report, lab: &mut Lab) -> Result<()> {
         beyond.push(migration_loss(lab)?);
     }
     let details = format!("median of {MIGRATIONS}; probed every 5 to 20 ms through a floating IP");
-    let what = "packet loss in a live migration, beyond the guest's downtime";
-    report.at_most(what, median(&mut beyond), 100.0, "ms", &details);
-    let what = "floating IP reachable after its VM restarts elsewhere";
+    let title = "packet loss in a live migration, beyond the guest's downtime";
+    report.at_most(title, median(&mut beyond), 100.0, "ms", &details);
+    let title = "floating IP reachable after its VM restarts elsewhere";
     let details = "from the guest's first response on its node; its old node was also the gateway";
-    report.at_most(what, failover_delay(lab)?, 1.0, "s", details);
+    report.at_most(title, failover_delay(lab)?, 1.0, "s", details);
     Ok(())
 }
 

@@ -18,7 +18,7 @@ export function Boot({ vm }: { vm: Vm }) {
   const order = bootOrder(vm)
   return (
     <Section
-      title="Boot order" vm={vm} begin={(now) => ({ order: bootOrder(now) })} read={(form: BootForm) => ({ spec: { boot: form.order } })}
+      title="Boot order" vm={vm} initial={(now) => ({ order: bootOrder(now) })} read={(form: BootForm) => ({ spec: { boot: form.order } })}
       fields={(props) => <Fields {...props} />}
     >
       <p className={order.length > 0 ? '' : 'text-dim'}>{order.join(', then ') || 'No drives.'}</p>

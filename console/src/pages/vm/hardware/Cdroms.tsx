@@ -16,7 +16,7 @@ export function Cdroms({ vm }: { vm: Vm }) {
   const { cdroms } = vm.spec
   return (
     <Section
-      title="CD-ROM" vm={vm} begin={initialForm} read={(form: CdromsForm) => ({ spec: { cdroms: form.drives.map(toDrive) } })}
+      title="CD-ROM" vm={vm} initial={initialForm} read={(form: CdromsForm) => ({ spec: { cdroms: form.drives.map(toDrive) } })}
       fields={(props) => <Fields {...props} vm={vm} />}
     >
       <ul className="space-y-1.5">

@@ -29,7 +29,7 @@ export function Container({ vm }: { vm: Vm }) {
     ['Mounts', mounts.map((mount) => `${mount.disk} at ${mount.path}`).join(', ') || '–'],
   ]
   return (
-    <Section title="Container" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} />}>
+    <Section title="Container" vm={vm} initial={initialForm} read={read} fields={(props) => <Fields {...props} />}>
       <DetailList details={details} />
     </Section>
   )

@@ -20,7 +20,7 @@ export function HostDevices({ vm }: { vm: Vm }) {
   if (classes.length === 0) return null
   return (
     <Section<DevicesForm>
-      title="Host devices" vm={vm} begin={formOf} read={({ counts }) => ({ spec: { devices: requestsOf(counts) } })}
+      title="Host devices" vm={vm} initial={formOf} read={({ counts }) => ({ spec: { devices: requestsOf(counts) } })}
       fields={({ form, set, problem }) => <DeviceCounts counts={form.counts} error={errorAt(problem, 'spec.devices')} onChange={(counts) => set({ counts })} />}
     >
       {assigned.length === 0 && <p className="text-dim">None assigned.</p>}

@@ -34,7 +34,7 @@ export function Machine({ vm }: { vm: Vm }) {
   return (
     <Section
       title="Machine" vm={vm}
-      begin={({ spec }) => ({ preset: spec.preset, firmware: spec.firmware, cpu_model: spec.cpu_model, tpm: spec.tpm })}
+      initial={({ spec }) => ({ preset: spec.preset, firmware: spec.firmware, cpu_model: spec.cpu_model, tpm: spec.tpm })}
       read={(form: MachineForm) => ({ spec: form })} fields={(props) => <Fields {...props} />}
     >
       <DetailList

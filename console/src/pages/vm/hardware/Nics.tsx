@@ -29,7 +29,7 @@ const DEFAULT_NAME = 'user'
 export function Nics({ vm }: { vm: Vm }) {
   const nics = vm.spec.nics ?? []
   return (
-    <Section title="Network" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} project={vm.meta.project ?? 'default'} />}>
+    <Section title="Network" vm={vm} initial={initialForm} read={read} fields={(props) => <Fields {...props} project={vm.meta.project ?? 'default'} />}>
       <ul className="space-y-2">
         {nics.map((nic, index) => (
           <li key={index} className="flex flex-wrap gap-x-3">

@@ -23,7 +23,7 @@ export function Numa({ vm }: { vm: Vm }) {
   const { numa, pinned } = vm.spec
   return (
     <Section
-      title="NUMA cells" vm={vm} begin={({ spec }) => ({ numa: spec.numa, pinned: spec.pinned })}
+      title="NUMA cells" vm={vm} initial={({ spec }) => ({ numa: spec.numa, pinned: spec.pinned })}
       read={(form: CellsForm) => ({ spec: form })} fields={(props) => <Fields {...props} />}
     >
       <DetailList

@@ -21,7 +21,7 @@ export function Performance({ vm }: { vm: Vm }) {
   const states = vm.status.runtime?.tuning ?? []
   return (
     <Section
-      title="Performance" vm={vm} begin={({ spec }) => ({ profile: spec.profile ?? 'balanced' })}
+      title="Performance" vm={vm} initial={({ spec }) => ({ profile: spec.profile ?? 'balanced' })}
       // Without `tuning`, the server copies the profile's current options.
       read={({ profile }: ProfileForm) => ({ spec: { profile, tuning: null } })} fields={(props) => <Fields {...props} />}
     >

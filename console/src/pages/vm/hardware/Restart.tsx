@@ -24,7 +24,7 @@ export function Restart({ vm }: { vm: Vm }) {
   if (canFailOver) details.push(['High availability', HA_OPTIONS.find((item) => item.value === ha)?.label ?? ha])
   if (ha === 'restart') details.push(['Restart order', order])
   return (
-    <Section title="Restart" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} canFailOver={canFailOver} />}>
+    <Section title="Restart" vm={vm} initial={initialForm} read={read} fields={(props) => <Fields {...props} canFailOver={canFailOver} />}>
       <DetailList details={details} />
     </Section>
   )

@@ -19,14 +19,14 @@ interface Props<F> {
   title: string
   vm: Vm
   /** The form's initial values. */
-  begin: (vm: Vm) => F
+  initial: (vm: Vm) => F
   /** Returns the patch or a validation error. */
   read: (form: F) => VmPatch | Problem
   fields: (props: FormProps<F>) => ReactNode
   children: ReactNode
 }
 
-export function Section<F extends object>({ title, vm, begin, read, fields, children }: Props<F>) {
+export function Section<F extends object>({ title, vm, initial, read, fields, children }: Props<F>) {
   const [edit, setEdit] = useState<{ base: Vm; form: F }>()
   const button = useRef<HTMLButtonElement>(null)
   const wasOpen = useRef(false)
@@ -39,7 +39,7 @@ export function Section<F extends object>({ title, vm, begin, read, fields, chil
       title={title}
       actions={
         !edit && (
-          <button ref={button} type="button" className="btn btn-quiet h-7 px-2" aria-label={`Edit ${title.toLowerCase()}`} onClick={() => setEdit({ base: vm, form: begin(vm) })}>
+          <button ref={button} type="button" className="btn btn-quiet h-7 px-2" aria-label={`Edit ${title.toLowerCase()}`} onClick={() => setEdit({ base: vm, form: initial(vm) })}>
             <Pencil size={13} aria-hidden="true" /> Edit
           </button>
         )

@@ -20,7 +20,7 @@ export function Size({ vm }: { vm: Vm }) {
   const { max_cpus, max_memory } = vm.spec
   const hotplug = max_cpus && max_memory ? `up to ${max_cpus} CPUs and ${bytes(max_memory)}` : 'off: changes need a restart'
   return (
-    <Section title="CPU and memory" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} hasSlots={supports(vm, 'hotplug')} />}>
+    <Section title="CPU and memory" vm={vm} initial={initialForm} read={read} fields={(props) => <Fields {...props} hasSlots={supports(vm, 'hotplug')} />}>
       <DetailList details={[['CPUs', vm.spec.cpus], ['Memory', bytes(vm.spec.memory)], supports(vm, 'hotplug') ? ['Hot-plug', hotplug] : ['Changes', supports(vm, 'live_resize') ? 'apply while it runs' : 'need a restart']]} />
     </Section>
   )

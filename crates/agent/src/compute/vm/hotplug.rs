@@ -34,13 +34,13 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             hotplug?.change_medium(live_handle(context)?, &drive).await
         }
         LiveChange::PortSettings { .. } => Ok(()),
-        LiveChange::Ports { nic, ends, begins, .. } => {
+        LiveChange::Ports { nic, to_remove, to_add, .. } => {
             let nics = bridges::ports(state, key, vm)?;
             if nics.get(*nic).is_some_and(|nic| nic.namespace.is_some()) {
                 return Ok(());
             }
-            let (ends, begins) = (machine::forwards(ends), machine::forwards(begins));
-            node.drivers.change_forwards(live_handle(context)?, *nic, &ends, &begins).await
+            let (to_remove, to_add) = (machine::forwards(to_remove), machine::forwards(to_add));
+            node.drivers.change_forwards(live_handle(context)?, *nic, &to_remove, &to_add).await
         }
         LiveChange::Size { cpus, memory } => {
             let resize = driver.live_resize().ok_or_else(unsupported)?;

@@ -20,7 +20,7 @@ const SPACE_GOOD: Bytes = Bytes::gib(20);
 const MEMORY_GOOD: Bytes = Bytes::gib(2);
 
 pub fn qemu(version: Option<&str>, qemu_img: Option<&str>) -> Finding {
-    let what = "QEMU";
+    let check = "QEMU";
     let Some(line) = version else {
         // Debian's QEMU conflicts with newer tools from backports.
         let newer = qemu_img.and_then(parse_version).is_some_and(|(major, _)| major > QEMU_MIN.0);
@@ -29,20 +29,20 @@ pub fn qemu(version: Option<&str>, qemu_img: Option<&str>) -> Finding {
         } else {
             "apt install qemu-system-x86"
         };
-        return fail(what, "QEMU is not installed: guests cannot run", todo);
+        return fail(check, "QEMU is not installed: guests cannot run", todo);
     };
     match parse_version(line) {
-        Some(found) if found >= QEMU_MIN => ok(what, line),
-        _ => warn(what, format!("{line} is older than 7.2, which is not tested"), "update QEMU"),
+        Some(found) if found >= QEMU_MIN => ok(check, line),
+        _ => warn(check, format!("{line} is older than 7.2, which is not tested"), "update QEMU"),
     }
 }
 
 pub fn qemu_img(version: Option<&str>) -> Finding {
-    let what = "qemu-img";
+    let check = "qemu-img";
     match version {
-        Some(line) => ok(what, line),
+        Some(line) => ok(check, line),
         None => fail(
-            what,
+            check,
             "qemu-img is not installed: images cannot be imported",
             "apt install qemu-utils",
         ),
@@ -50,11 +50,11 @@ pub fn qemu_img(version: Option<&str>) -> Finding {
 }
 
 pub fn firmware(found: Option<&str>) -> Finding {
-    let what = "firmware";
+    let check = "firmware";
     match found {
-        Some(path) => ok(what, format!("UEFI firmware is at {path}, BIOS comes with QEMU")),
+        Some(path) => ok(check, format!("UEFI firmware is at {path}, BIOS comes with QEMU")),
         None => warn(
-            what,
+            check,
             "UEFI firmware is not installed: guests boot by BIOS only",
             "apt install ovmf",
         ),
@@ -62,11 +62,11 @@ pub fn firmware(found: Option<&str>) -> Finding {
 }
 
 pub fn tpm(found: bool) -> Finding {
-    let what = "TPM";
+    let check = "TPM";
     if found {
-        return ok(what, "swtpm is installed: VMs can have a TPM".to_owned());
+        return ok(check, "swtpm is installed: VMs can have a TPM".to_owned());
     }
-    warn(what, "swtpm is not installed: no VM can have a TPM", "apt install swtpm")
+    warn(check, "swtpm is not installed: no VM can have a TPM", "apt install swtpm")
 }
 
 pub fn broken_tpm(error: &Error, advice: String) -> Finding {
@@ -74,11 +74,11 @@ pub fn broken_tpm(error: &Error, advice: String) -> Finding {
 }
 
 pub fn test_vm(booted: Result<String, Error>) -> Finding {
-    let what = "test VM";
+    let check = "test VM";
     match booted {
-        Ok(machine) => ok(what, format!("a guest booted with {machine}")),
+        Ok(machine) => ok(check, format!("a guest booted with {machine}")),
         Err(error) => fail(
-            what,
+            check,
             format!("no guest can run: {}", error.message),
             "check that QEMU and its BIOS are completely installed, and the [qemu] settings",
         ),
@@ -86,80 +86,86 @@ pub fn test_vm(booted: Result<String, Error>) -> Finding {
 }
 
 pub fn acceleration((accelerator, reason): (Accelerator, String), root: bool) -> Finding {
-    let what = "acceleration";
+    let check = "acceleration";
     match accelerator {
-        Accelerator::Kvm => ok(what, reason),
+        Accelerator::Kvm => ok(check, reason),
         Accelerator::Tcg if reason.contains("ermission denied") && !root => {
-            warn(what, reason, "sudo usermod -aG kvm \"$USER\", then log in again")
+            warn(check, reason, "sudo usermod -aG kvm \"$USER\", then log in again")
         }
         Accelerator::Tcg => {
             let todo = "enable VT-x or AMD-V in the machine's firmware; inside a VM, enable nested \
                         virtualisation on its host";
-            warn(what, reason, todo)
+            warn(check, reason, todo)
         }
     }
 }
 
 pub fn memory(total: Bytes) -> Finding {
-    let what = "memory";
+    let check = "memory";
     if total >= MEMORY_GOOD {
-        return ok(what, format!("{total}, of which 1 GiB is reserved for the host"));
+        return ok(check, format!("{total}, of which 1 GiB is reserved for the host"));
     }
-    warn(what, format!("{total}: too little for the host and a guest"), "add memory")
+    warn(check, format!("{total}: too little for the host and a guest"), "add memory")
 }
 
 pub fn port(address: SocketAddr, bound: Result<(), ErrorKind>) -> Finding {
-    let what = "port";
+    let check = "port";
     let port = address.port();
     match bound {
-        Ok(()) => ok(what, format!("{address} is free")),
+        Ok(()) => ok(check, format!("{address} is free")),
         Err(ErrorKind::AddrInUse) => fail(
-            what,
+            check,
             format!("{address} is used by another program"),
             format!("find it with ss -ltnp 'sport = :{port}', or choose another port"),
         ),
-        Err(ErrorKind::PermissionDenied) => {
-            fail(what, format!("this user may not listen on {address}"), "choose a port above 1023")
-        }
+        Err(ErrorKind::PermissionDenied) => fail(
+            check,
+            format!("this user may not listen on {address}"),
+            "choose a port above 1023",
+        ),
         Err(ErrorKind::AddrNotAvailable) => fail(
-            what,
+            check,
             format!("{} is not an address of this machine", address.ip()),
             "ip -brief address lists them",
         ),
         Err(kind) => {
-            fail(what, format!("{address} cannot be opened: {kind}"), "choose another address")
+            fail(check, format!("{address} cannot be opened: {kind}"), "choose another address")
         }
     }
 }
 
 pub fn data_dir(path: &Path, writable: bool, free: Bytes) -> Finding {
-    let what = "disk space";
+    let check = "disk space";
     let shown = path.display();
     if !writable {
         let todo = format!("choose another --data-dir, or: chown \"$USER\" {shown}");
-        return fail(what, format!("this user may not write {shown}"), todo);
+        return fail(check, format!("this user may not write {shown}"), todo);
     }
     let sentence = format!("{free} free for {shown}");
     if free < SPACE_MIN {
-        return fail(what, sentence, "free some space, or choose another --data-dir");
+        return fail(check, sentence, "free some space, or choose another --data-dir");
     }
     if free < SPACE_GOOD {
-        return warn(what, format!("{sentence}: enough for a few small guests"), "free some space");
+        return warn(
+            check,
+            format!("{sentence}: enough for a few small guests"),
+            "free some space",
+        );
     }
-    ok(what, sentence)
+    ok(check, sentence)
 }
 
 pub fn privileges(root: bool) -> Finding {
-    let what = "rights";
+    let check = "rights";
     if root {
         return ok(
-            what,
+            check,
             "runs as root: each guest has a sandbox, a cgroup and, with QEMU 9.1 or later, its \
              own user",
         );
     }
     warn(
-        what,
+        check,
         "runs without root: guests have user-mode networking and this user's privileges on the \
          host, limited only by QEMU's sandbox",
         "for untrusted guests, run the server as a dedicated user that owns nothing else",
@@ -167,30 +173,34 @@ pub fn privileges(root: bool) -> Finding {
 }
 
 pub fn bridges(lacking: Option<&str>) -> Finding {
-    let what = "networks";
+    let check = "networks";
     let Some(lacking) = lacking else {
-        return ok(what, "user and bridge networks are available");
+        return ok(check, "user and bridge networks are available");
     };
     let todo = "run the server as root to use bridge networks (docs/networks.md)";
-    warn(what, format!("only user networks are available: {lacking}"), todo)
+    warn(check, format!("only user networks are available: {lacking}"), todo)
 }
 
 pub fn sandbox(seccomp: bool) -> Finding {
-    let what = "sandbox";
+    let check = "sandbox";
     if seccomp {
-        return ok(what, "the kernel has seccomp, which confines QEMU");
+        return ok(check, "the kernel has seccomp, which confines QEMU");
     }
-    warn(what, "the kernel lacks seccomp: QEMU runs unconfined", "use a kernel with CONFIG_SECCOMP")
+    warn(
+        check,
+        "the kernel lacks seccomp: QEMU runs unconfined",
+        "use a kernel with CONFIG_SECCOMP",
+    )
 }
 
 pub fn cgroups(unified: bool, memory_v1: bool, root: bool) -> Finding {
-    let what = "cgroups";
+    let check = "cgroups";
     match (unified, memory_v1) {
-        (true, _) if root => ok(what, "version 2"),
-        (true, _) => ok(what, "version 2, unused without root"),
-        (false, true) => ok(what, "version 1"),
+        (true, _) if root => ok(check, "version 2"),
+        (true, _) => ok(check, "version 2, unused without root"),
+        (false, true) => ok(check, "version 1"),
         (false, false) => warn(
-            what,
+            check,
             "not mounted: guest memory and CPU cannot be limited",
             "mount -t cgroup2 none /sys/fs/cgroup",
         ),
@@ -198,10 +208,10 @@ pub fn cgroups(unified: bool, memory_v1: bool, root: bool) -> Finding {
 }
 
 pub fn kernel(release: &str) -> Finding {
-    let what = "kernel";
+    let check = "kernel";
     match parse_version(release) {
-        Some(found) if found >= KERNEL_MIN => ok(what, format!("Linux {release}")),
-        _ => warn(what, format!("Linux {release} is older than 5.9"), "update the kernel"),
+        Some(found) if found >= KERNEL_MIN => ok(check, format!("Linux {release}")),
+        _ => warn(check, format!("Linux {release} is older than 5.9"), "update the kernel"),
     }
 }
 
@@ -213,16 +223,16 @@ fn parse_version(text: &str) -> Option<(u32, u32)> {
     })
 }
 
-fn ok(what: &'static str, sentence: impl Into<String>) -> Finding {
-    Finding { what, verdict: Verdict::Ok, sentence: sentence.into(), todo: None }
+fn ok(check: &'static str, sentence: impl Into<String>) -> Finding {
+    Finding { check, verdict: Verdict::Ok, sentence: sentence.into(), todo: None }
 }
 
-fn warn(what: &'static str, sentence: impl Into<String>, todo: impl Into<String>) -> Finding {
-    Finding { what, verdict: Verdict::Warn, sentence: sentence.into(), todo: Some(todo.into()) }
+fn warn(check: &'static str, sentence: impl Into<String>, todo: impl Into<String>) -> Finding {
+    Finding { check, verdict: Verdict::Warn, sentence: sentence.into(), todo: Some(todo.into()) }
 }
 
-fn fail(what: &'static str, sentence: impl Into<String>, todo: impl Into<String>) -> Finding {
-    Finding { what, verdict: Verdict::Fail, sentence: sentence.into(), todo: Some(todo.into()) }
+fn fail(check: &'static str, sentence: impl Into<String>, todo: impl Into<String>) -> Finding {
+    Finding { check, verdict: Verdict::Fail, sentence: sentence.into(), todo: Some(todo.into()) }
 }
 
 #[cfg(test)]

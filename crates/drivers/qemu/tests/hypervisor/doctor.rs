@@ -19,12 +19,12 @@ fn config() -> Config {
 #[tokio::test]
 async fn installed_qemu_is_detected() {
     let findings = examine(&config()).await;
-    for what in ["QEMU", "qemu-img"] {
-        let finding = findings.iter().find(|finding| finding.what == what).unwrap();
+    for check in ["QEMU", "qemu-img"] {
+        let finding = findings.iter().find(|finding| finding.check == check).unwrap();
         assert_eq!(finding.verdict, Verdict::Ok, "{finding:?}");
         assert!(finding.sentence.contains("version"), "{finding:?}");
     }
-    let space = findings.iter().find(|finding| finding.what == "disk space").unwrap();
+    let space = findings.iter().find(|finding| finding.check == "disk space").unwrap();
     assert!(space.sentence.contains("not/there/yet"), "{space:?}");
 }
 
@@ -37,8 +37,8 @@ async fn a_taken_port_and_a_missing_program_fail() {
     let findings = examine(&config).await;
     let failed: Vec<_> =
         findings.iter().filter(|finding| finding.verdict == Verdict::Fail).collect();
-    let what: Vec<_> = failed.iter().map(|finding| finding.what).collect();
-    assert_eq!(what, ["QEMU", "port"]);
+    let checks: Vec<_> = failed.iter().map(|finding| finding.check).collect();
+    assert_eq!(checks, ["QEMU", "port"]);
     assert!(failed[1].sentence.contains(&address.to_string()));
 }
 
@@ -46,8 +46,8 @@ async fn a_taken_port_and_a_missing_program_fail() {
 async fn a_test_vm_boots_and_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let findings = examine(&Config { data_dir: dir.path().to_owned(), ..config() }).await;
-    for what in ["test VM", "TPM"] {
-        let finding = findings.iter().find(|finding| finding.what == what).unwrap();
+    for check in ["test VM", "TPM"] {
+        let finding = findings.iter().find(|finding| finding.check == check).unwrap();
         assert_eq!(finding.verdict, Verdict::Ok, "{finding:?}");
     }
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -61,7 +61,7 @@ async fn a_qemu_that_reports_its_version_but_starts_no_guest_fails() {
     std::fs::write(&qemu, script).unwrap();
     std::fs::set_permissions(&qemu, std::fs::Permissions::from_mode(0o755)).unwrap();
     let findings = examine(&Config { qemu, ..config() }).await;
-    let finding = findings.iter().find(|finding| finding.what == "test VM").unwrap();
+    let finding = findings.iter().find(|finding| finding.check == "test VM").unwrap();
     assert_eq!(finding.verdict, Verdict::Fail);
     assert!(finding.sentence.contains("/no/such/bios"), "{finding:?}");
 }

@@ -18,12 +18,12 @@ pub enum LiveChange {
     Attach(Disk),
     /// The drive's new medium; a drive without an image is ejected.
     Medium(Cdrom),
-    /// Port forwards of the NIC at index `nic`: those to remove (`ends`), those to add (`begins`),
-    /// and the resulting list (`ports`).
+    /// Port forwards of the NIC at index `nic`: those to remove, those to add, and the resulting
+    /// list (`ports`).
     Ports {
         nic: usize,
-        ends: Vec<PortForward>,
-        begins: Vec<PortForward>,
+        to_remove: Vec<PortForward>,
+        to_add: Vec<PortForward>,
         ports: Vec<PortForward>,
     },
     /// The address, security groups and limits of the NIC at index `nic`. Its port enforces them,
@@ -91,7 +91,9 @@ impl StartedChange {
     pub fn of(change: &LiveChange) -> Option<Self> {
         match change.clone() {
             LiveChange::Medium(cdrom) => Some(Self::Medium(cdrom.name.to_string())),
-            LiveChange::Ports { nic, ends, begins, .. } => Some(Self::Ports { nic, ends, begins }),
+            LiveChange::Ports { nic, to_remove, to_add, .. } => {
+                Some(Self::Ports { nic, ends: to_remove, begins: to_add })
+            }
             LiveChange::Size { .. } => Some(Self::Size {}),
             _ => None,
         }
@@ -133,12 +135,12 @@ impl Hardware {
         changes
     }
 
-    /// Like `live_changes`, after the `begun` changes were interrupted: their devices are
+    /// Like `live_changes`, after the `started` changes were interrupted: their devices are
     /// reconciled even if the wanted configuration equals the old one.
-    pub fn live_changes_after(&self, begun: &[StartedChange], wanted: &Self) -> Vec<LiveChange> {
+    pub fn live_changes_after(&self, started: &[StartedChange], wanted: &Self) -> Vec<LiveChange> {
         let mut changes = self.live_changes(wanted);
-        for begun in begun {
-            if let Some(change) = self.reconcile_device(begun, wanted) {
+        for interrupted in started {
+            if let Some(change) = self.reconcile_device(interrupted, wanted) {
                 changes.retain(|other| other.device() != change.device());
                 changes.push(change);
             }
@@ -148,8 +150,8 @@ impl Hardware {
 
     /// Reconciles the device of an interrupted change. Settings that need a restart are left
     /// unchanged.
-    fn reconcile_device(&self, begun: &StartedChange, wanted: &Self) -> Option<LiveChange> {
-        match begun {
+    fn reconcile_device(&self, started: &StartedChange, wanted: &Self) -> Option<LiveChange> {
+        match started {
             StartedChange::Size {} => {
                 Some(LiveChange::Size { cpus: wanted.cpus, memory: wanted.memory })
             }
@@ -159,16 +161,16 @@ impl Hardware {
                 let desired = wanted.cdroms.iter().find(named).unwrap_or(old);
                 Some(LiveChange::Medium(desired.clone()))
             }
-            StartedChange::Ports { nic, ends, begins } => {
+            StartedChange::Ports { nic, ends: to_remove, begins: to_add } => {
                 let old = self.nics.get(*nic)?;
                 let desired =
                     wanted.nics.get(*nic).filter(|_| self.nics.len() == wanted.nics.len());
                 let ports = &desired.filter(|desired| same_nic(old, desired)).unwrap_or(old).ports;
-                let maybe = [without(begins, &old.ports), old.ports.clone()].concat();
+                let maybe = [without(to_add, &old.ports), old.ports.clone()].concat();
                 Some(LiveChange::Ports {
                     nic: *nic,
-                    ends: without(&maybe, ports),
-                    begins: without(ports, &without(&old.ports, ends)),
+                    to_remove: without(&maybe, ports),
+                    to_add: without(ports, &without(&old.ports, to_remove)),
                     ports: ports.clone(),
                 })
             }
@@ -228,8 +230,9 @@ fn ports(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
     if !same_nic(old, desired) || old.ports == desired.ports {
         return None;
     }
-    let (ends, begins) = (without(&old.ports, &desired.ports), without(&desired.ports, &old.ports));
-    Some(LiveChange::Ports { nic: index, ends, begins, ports: desired.ports.clone() })
+    let (to_remove, to_add) =
+        (without(&old.ports, &desired.ports), without(&desired.ports, &old.ports));
+    Some(LiveChange::Ports { nic: index, to_remove, to_add, ports: desired.ports.clone() })
 }
 
 fn port_settings(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
@@ -323,27 +326,29 @@ mod tests {
         };
         let forwards = |hosts: &[u16]| machine(json!({"nics": nics(hosts)}));
         let old = forwards(&[1, 2]);
-        let begun = old.live_changes(&forwards(&[2, 3])).iter().find_map(StartedChange::of);
+        let started = old.live_changes(&forwards(&[2, 3])).iter().find_map(StartedChange::of);
         let then = |hosts: &[u16]| {
-            let changes = old.live_changes_after(begun.as_slice(), &forwards(hosts));
-            let [LiveChange::Ports { ends, begins, .. }] = &*changes else { panic!("{changes:?}") };
+            let changes = old.live_changes_after(started.as_slice(), &forwards(hosts));
+            let [LiveChange::Ports { to_remove, to_add, .. }] = &*changes else {
+                panic!("{changes:?}")
+            };
             let hosts = |ports: &[PortForward]| ports.iter().map(|p| p.host).collect::<Vec<_>>();
-            (hosts(ends), hosts(begins))
+            (hosts(to_remove), hosts(to_add))
         };
         assert_eq!(then(&[2, 3]), (vec![1], vec![3]), "the same again");
         assert_eq!(then(&[1, 2]), (vec![3], vec![1]), "reverted");
         assert_eq!(then(&[2, 4]), (vec![3, 1], vec![4]), "something else");
         // A network change waits for the next start, but the interrupted change is reconciled now.
         let elsewhere = json!({"nics": [{"network": "lan", "ports": []}]});
-        let changes = old.live_changes_after(begun.as_slice(), &machine(elsewhere));
+        let changes = old.live_changes_after(started.as_slice(), &machine(elsewhere));
         assert!(
             matches!(&*changes, [LiveChange::Ports { ports, .. }] if *ports == old.nics[0].ports)
         );
 
         let drive = |image: &str| machine(json!({"cdroms": [{"name": "cd0", "image": image}]}));
-        let begun = StartedChange::of(&drive("a").live_changes(&drive("b"))[0]);
+        let started = StartedChange::of(&drive("a").live_changes(&drive("b"))[0]);
         for image in ["a", "b", "c"] {
-            let changes = drive("a").live_changes_after(begun.as_slice(), &drive(image));
+            let changes = drive("a").live_changes_after(started.as_slice(), &drive(image));
             assert_eq!(changes, [LiveChange::Medium(drive(image).cdroms.remove(0))]);
         }
     }

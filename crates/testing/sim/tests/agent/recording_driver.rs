@@ -270,11 +270,11 @@ impl Hotplug for RecordingDriver {
         &self,
         handle: &Handle,
         nic: usize,
-        ends: &[Forward],
-        begins: &[Forward],
+        to_remove: &[Forward],
+        to_add: &[Forward],
     ) -> Result<()> {
         sleep(LATENCY).await;
-        self.driver.change_forwards(handle, nic, ends, begins).await
+        self.driver.change_forwards(handle, nic, to_remove, to_add).await
     }
 
     async fn attach_in_slot(&self, handle: &Handle, _: &Machine, drive: &Drive) -> Result<()> {

@@ -24,10 +24,10 @@ pub fn spawn(cluster: &TestCluster, oracle: &Arc<Oracle>, rng: &mut Rng) -> Watc
     let (order, marks) = (Selection::Stream(ORDER.to_owned()), Selection::Prefix(MARK.to_owned()));
     let per_host = (1..=cluster.hosts).map(|member_id| (order.clone(), Some(member_id)));
     let all =
-        per_host.chain([(order.clone(), None), (marks, None)]).map(|(what, pinned_member)| {
+        per_host.chain([(order.clone(), None), (marks, None)]).map(|(selection, pinned_member)| {
             let (received, output) = watch::channel(Vec::new());
             let rng = Rng::new(rng.below(u64::MAX));
-            let following = Watcher { what, pinned_member, rng, from: 0, received }
+            let following = Watcher { selection, pinned_member, rng, from: 0, received }
                 .run(cluster.network.clone());
             let oracle = oracle.clone();
             tokio::spawn(async move { oracle.record(Property::Watches, following.await) });
@@ -52,7 +52,7 @@ impl Watches {
 }
 
 struct Watcher {
-    what: Selection,
+    selection: Selection,
     pinned_member: Option<u64>,
     rng: Rng,
     /// The last revision received.
@@ -76,7 +76,7 @@ impl Watcher {
 
     /// Watches one member for a random time, or until it stops.
     async fn listen(&mut self, store: &RaftStore) -> Result<(), String> {
-        let mut watch = store.watch(self.what.clone(), self.from);
+        let mut watch = store.watch(self.selection.clone(), self.from);
         let mut deadline = pin!(sleep(Duration::from_millis(1 + self.rng.below(1500))));
         loop {
             let changes = tokio::select! {
