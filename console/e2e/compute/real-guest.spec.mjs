@@ -28,7 +28,7 @@ test('the micro guest is uploaded from this machine', async () => {
   await page.locator('tr[data-name=micro] [data-state=ready]').waitFor()
 })
 
-test('a real guest is launched from the page and answers on its serial console', async () => {
+test('a real guest is launched from the page and responds on its serial console', async () => {
   await page.goto(`${server.base}/p/default/launch`)
   await page.getByText('micro', { exact: true }).first().click()
   await page.getByLabel(/\bname\b/i).fill('hello')

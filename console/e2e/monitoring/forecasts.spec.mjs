@@ -16,7 +16,7 @@ afterEach(() => server.checkConsoleErrors())
 
 const main = () => page.getByRole('main')
 
-test('a past forecast is drawn beside what then happened', async () => {
+test('a past forecast is drawn with the actual values', async () => {
   const query = new URLSearchParams({ query: 'vector(time() % 30)', horizon: '1m' })
   await page.goto(`${server.base}/p/default/forecasts?${query}`)
   await main().getByRole('img', { name: /^The forecast from 1m ago, and what then happened: Measured .*; Forecast / }).waitFor()

@@ -119,7 +119,7 @@ test('a failed VM import from a URL is reported and frees its name', async () =>
   await dialog.getByLabel('or URL').fill('https://images.example/missing')
   await dialog.getByLabel(/\bname\b/i).fill('fetched')
   await dialog.getByRole('button', { name: 'Import' }).click()
-  await dialog.getByRole('alert').getByText('the server answers 404 Not Found').waitFor()
+  await dialog.getByRole('alert').getByText('the server returned 404 Not Found').waitFor()
   const images = async () => (await server.api(page, 'GET', '/v1/projects/default/images')).items.map((image) => image.meta.name)
   await until('the image is gone', async () => !(await images()).includes('fetched'))
   // A simulated download contains no VM.

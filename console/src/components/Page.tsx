@@ -5,7 +5,7 @@ import { SectionTabs } from './Tabs'
 
 interface Props {
   title: string
-  /** Beside the heading. */
+  /** Shown next to the heading. */
   extra?: ReactNode
   actions?: ReactNode
   children: ReactNode

@@ -1,4 +1,4 @@
-//! Trains each model on this cluster's data, and measures its error beside that of its baseline.
+//! Trains each model on this cluster's data, and compares its error with that of its baseline.
 //!
 //! Only the migration model keeps parameters. The others are fitted again whenever they are used,
 //! so their training only measures them.

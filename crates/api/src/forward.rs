@@ -45,7 +45,7 @@ pub async fn forward(State(api): State<Arc<Api>>, request: Request, next: Next) 
     match node.filter(|node| !api.config.nodes.serves(node)) {
         None => next.run(request).await,
         Some(node) => proxy_request(&api, &node, request).await.unwrap_or_else(|error| {
-            let error = Error::unavailable(format!("node \"{node}\" does not answer: {error}"));
+            let error = Error::unavailable(format!("node \"{node}\" does not respond: {error}"));
             ApiError::from(error.hint("`novacron cluster status` shows which nodes are reachable"))
                 .into_response()
         }),

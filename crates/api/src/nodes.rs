@@ -30,7 +30,7 @@ pub async fn get_from_node(
     path: &str,
 ) -> Result<Bytes> {
     let failed = |error: &dyn std::fmt::Display| {
-        Error::unavailable(format!("node \"{node}\" does not answer: {error}"))
+        Error::unavailable(format!("node \"{node}\" does not respond: {error}"))
     };
     let stream = TokioIo::new(nodes.connect(node).await?);
     let (mut sender, connection) = http1::handshake(stream).await.map_err(|it| failed(&it))?;

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 /// An error response (RFC 9457).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
-    /// Always `about:blank`: `code` tells kinds of problems apart.
+    /// Always `about:blank`: `code` identifies the kind of problem.
     #[serde(rename = "type")]
     pub kind: String,
     /// The reason phrase of `status`.

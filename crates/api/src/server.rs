@@ -75,7 +75,7 @@ impl ServerHandle {
         MemberApi(self.serving.clone())
     }
 
-    /// The token that ends the server when it is cancelled.
+    /// The token that stops the server when it is cancelled.
     pub fn closing(&self) -> CancellationToken {
         self.closing.clone()
     }

@@ -33,6 +33,6 @@ pub struct Api {
     pub base_url: String,
     /// Host names allowed in a `Host` header in addition to addresses.
     pub names: Vec<String>,
-    /// Cancelled when the server shuts down; ends every stream.
+    /// Cancelled when the server shuts down; closes every stream.
     pub closing: CancellationToken,
 }

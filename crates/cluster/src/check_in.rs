@@ -32,7 +32,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many workers are notified concurrently.
 const WORKER_CONCURRENCY: usize = 32;
 
-/// What another replica knows about the caller.
+/// Another replica's view of the caller.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct CheckInResponse {
     removed: bool,

@@ -2,7 +2,7 @@
 //!
 //! A route named `NAME` serves `/member/NAME` and the paths below it. The caller is authenticated
 //! by its certificate before the route runs. [`crate::PeerDirectory::request`] calls a route.
-//! Nodes of older releases answer an unknown route with an error status, so gate calls to a new
+//! Nodes of older releases reject an unknown route with an error status, so gate calls to a new
 //! route on the cluster version.
 
 use std::collections::BTreeMap;

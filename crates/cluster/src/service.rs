@@ -18,7 +18,7 @@ const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// The longest delay. A service that ran for this long starts again at [`BACKOFF_MIN`].
 const BACKOFF_MAX: Duration = Duration::from_mins(1);
 
-/// What the supervisor does after it has logged a service's error or panic.
+/// The supervisor's action after it has logged a service's error or panic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnFailure {
     /// Runs the service again, with exponential back-off.

@@ -47,7 +47,7 @@ pub fn open_for<K: Kind>(
     found.map(|task| task.meta.uid)
 }
 
-/// What a task waits for in addition to its target.
+/// The conditions that a task waits for in addition to its target.
 pub(crate) struct Watched {
     pub order: u64,
     /// The key of another object whose changes wake the task.
@@ -157,7 +157,8 @@ impl Resource for Task {
     }
 }
 
-/// Ends a task whose goal is reached or unreachable. A project's oldest task also prunes old tasks.
+/// Finishes a task whose goal is reached or unreachable. A project's oldest task also prunes old
+/// tasks.
 pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> {
     // Prune before decoding, so that a task that this version cannot decode does not block it.
     if let Some(txn) = prune::plan(state, task_key, now) {
@@ -199,7 +200,7 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
     Ok(Plan::commit(txn))
 }
 
-/// Ends a task and appends it to the history. `task` must be final except for its outcome.
+/// Finishes a task and appends it to the history. `task` must be final except for its outcome.
 pub(crate) fn finish(
     state: &Snapshot,
     project: &ProjectRef,
@@ -232,7 +233,7 @@ pub(crate) fn finish(
     Ok(txn)
 }
 
-/// Ends a migration's task. Only the migration planner knows the outcome.
+/// Finishes a migration's task. Only the migration planner knows the outcome.
 pub(crate) fn finish_migration(
     state: &Snapshot,
     project: &ProjectRef,

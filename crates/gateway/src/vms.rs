@@ -169,7 +169,7 @@ async fn reconcile(session: &Session, key: &str, uid: Uuid) -> Result<Option<Tim
     Ok(Some(session.now()))
 }
 
-/// What the change feed last reported; `None` until the first contact has succeeded or failed.
+/// The change feed's last report; `None` until the first contact has succeeded or failed.
 fn cached_observation(session: &Session, vm: &ManagedVm<'_>) -> Option<Observation> {
     let view = session.view();
     let found = match (view.contact, &vm.remote.vm) {

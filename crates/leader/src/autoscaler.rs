@@ -1,5 +1,5 @@
 //! The autoscaler: queries the metrics of each scaling group at its interval, and commits the
-//! decision that [`Evaluator`] makes. It runs beside the control loop, never in it.
+//! decision that [`Evaluator`] makes. It runs outside the control loop.
 
 mod prediction;
 
@@ -37,7 +37,7 @@ pub struct Autoscaler {
     published: Mutex<BTreeMap<Uuid, Scrape>>,
 }
 
-/// What is remembered about a group while this node is the leader.
+/// A group's in-memory state while this node is the leader.
 #[derive(Default)]
 struct Tracked {
     evaluator: Evaluator,
@@ -69,7 +69,7 @@ impl Autoscaler {
         stop.run_until_cancelled(ticks).await;
     }
 
-    /// Evaluates the groups that are due. What was remembered about any other group is dropped.
+    /// Evaluates the groups that are due. The state of any other group is dropped.
     async fn tick(
         &self,
         groups: Vec<Object<ScalingGroup>>,

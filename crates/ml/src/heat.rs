@@ -1,4 +1,4 @@
-//! Predicts the I/O of volumes in the next steps, beside LRU and LFU as baselines.
+//! Predicts the I/O of volumes in the next steps, with LRU and LFU as baselines.
 //!
 //! The prediction is a non-negative sum of simple estimates: averages over several time scales, a
 //! trend, and the same time on earlier days and weeks. The weights are learned online, by

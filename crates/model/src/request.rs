@@ -136,7 +136,7 @@ pub struct BalanceRequest {
     /// worthwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gain: Option<u32>,
-    /// What counts as a node's load; `allocated` by default.
+    /// The measure of a node's load; `allocated` by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<crate::compute::balance::BalanceLoad>,
     /// The most migrations; never more than 32.

@@ -70,7 +70,7 @@ pub async fn open(
             drivers.qemu = Arc::new(qemu);
         }
         Err(error) if drivers.others.is_empty() => {
-            return Err(error).context("`novacron doctor` says what to install");
+            return Err(error).context("`novacron doctor` lists the missing packages");
         }
         Err(error) => {
             remarks.push(format!("runs no QEMU VMs: {}", error.message));

@@ -31,7 +31,7 @@ pub use scrape::service as scrape_service;
 /// Whether this node is the leader now.
 pub type LeaderFlag = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// What node services need to publish and query metrics.
+/// The handles that node services use to publish and query metrics.
 pub struct NodeMetrics {
     sources: Mutex<Vec<Arc<dyn MetricSource>>>,
     local: Arc<LocalStore>,

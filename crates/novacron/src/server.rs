@@ -74,7 +74,7 @@ pub struct Args {
     sim: Option<usize>,
 }
 
-/// The running daemon, from which services take what they need.
+/// The running daemon, which provides the services' dependencies.
 pub struct Node {
     pub config: Config,
     pub data: DataDir,

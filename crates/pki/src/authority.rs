@@ -19,7 +19,7 @@ use crate::files::{self, Access};
 /// The tolerated clock skew in a cluster: new certificates are backdated by this much.
 const SKEW: Duration = Duration::from_hours(24);
 
-/// What a certificate may be used for.
+/// The permitted use of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// To serve browsers and the CLI.

@@ -3,7 +3,7 @@
 //!
 //! All other voters start an election at once. That releases each of them from the previous leader,
 //! and among those with the longest log the highest member number wins. If a higher number lacks
-//! entries, nobody wins; they then retry one at a time, in a different order each round.
+//! entries, none wins; they then retry one at a time, in a different order each round.
 
 use std::sync::Arc;
 use std::time::Duration;

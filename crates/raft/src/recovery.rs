@@ -6,9 +6,9 @@
 //! ```
 //!
 //! Entries that the lost members may never have seen are applied too: the lost leader may have
-//! acknowledged them to a writer, and nobody is left to ask. The new store's terms, log indexes and
-//! revisions start beyond those of any former member. So members that return find themselves behind
-//! and take the whole state from it.
+//! acknowledged them to a writer, and no member is left to confirm it. The new store's terms, log
+//! indexes and revisions start beyond those of any former member, so a returning member is behind
+//! and receives the whole state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -3,7 +3,7 @@
 //! ```text
 //!  commit ─┬─ this node leads ─▶ batch
 //!          ├─ another leads ──▶ forward to it, then wait until the transaction is applied here too
-//!          └─ nobody leads ───▶ wait for an election, up to a deadline
+//!          └─ no leader ──────▶ wait for an election, up to a deadline
 //! ```
 //!
 //! A transaction is retried only when it certainly had no effect.
@@ -117,7 +117,7 @@ impl Route<'_> {
     }
 
     /// Waits until this node has applied `revision`. A commit must be visible locally before its
-    /// writer is told, and a rejected writer must not retry on the same stale state.
+    /// writer is notified, and a rejected writer must not retry on the same stale state.
     async fn wait_applied(
         &self,
         outcome: Result<Revision, CommitError>,

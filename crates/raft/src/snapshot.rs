@@ -47,7 +47,7 @@ struct Version {
     format: u32,
 }
 
-/// What a snapshot file holds.
+/// The content of a snapshot file.
 pub struct Loaded {
     pub meta: SnapshotMeta,
     pub state: State,

@@ -150,7 +150,7 @@ impl RaftStore {
         }))
     }
 
-    /// Finishes accepted transactions, rejects new ones, ends all watches, and unlocks the
+    /// Finishes accepted transactions, rejects new ones, closes all watches, and unlocks the
     /// directory.
     pub async fn shutdown(&self) {
         self.pipeline.drain("the store is shutting down").await;

@@ -15,7 +15,7 @@ use crate::image::{Checksum, Fallback, Published, TextFetchError, fetch_text};
 const BUILT_IN: &str = include_str!("catalogue.toml");
 const TEXT_MAX: u64 = 4 << 20;
 
-/// Where the catalogue comes from.
+/// The source of the catalogue.
 #[derive(Debug, Clone, Default)]
 pub enum Catalogue {
     #[default]

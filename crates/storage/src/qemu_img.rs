@@ -130,7 +130,7 @@ impl Copy<'_> {
     }
 }
 
-/// What `check` found in a disk that can be used.
+/// The result of `check` for a usable disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Check {
     Clean,

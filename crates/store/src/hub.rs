@@ -28,7 +28,7 @@ const HISTORY_RECORDS: usize = 1 << 20;
 /// without changes do not fall behind the history.
 const CATCH_UP_FRACTION: usize = 8;
 
-/// What one transaction touched.
+/// The revision and changes of one transaction.
 #[derive(Debug, Clone)]
 pub struct AppliedTxn {
     pub revision: Revision,
@@ -179,7 +179,7 @@ impl Hub {
         result.is_ok_and(|head| head.revision >= revision)
     }
 
-    /// Ends all watches after they have delivered the changes already published.
+    /// Closes all watches after they have delivered the changes already published.
     pub fn close(&self) {
         self.head.send_modify(|head| head.closed = true);
         self.topics.notify_all();

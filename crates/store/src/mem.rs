@@ -39,7 +39,7 @@ impl MemStore {
         Ok(revision)
     }
 
-    /// Ends all watches.
+    /// Closes all watches.
     pub fn close(&self) {
         self.hub.close();
     }

@@ -61,7 +61,7 @@ impl RemoteStore {
         self.hub.reached(1).await;
     }
 
-    /// Ends all watches.
+    /// Closes all watches.
     pub fn close(&self) {
         self.hub.close();
     }

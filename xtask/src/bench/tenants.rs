@@ -171,7 +171,7 @@ fn p99_under_sign_ins(team: &Team) -> Result<f64> {
         while !finished.load(Ordering::Relaxed) {
             match team.sign_in("ana", PASSWORD)? {
                 503 => std::thread::sleep(RETRY_AFTER),
-                status => ensure!(status == 201, "a sign-in was answered with {status}"),
+                status => ensure!(status == 201, "a sign-in returned {status}"),
             }
         }
         Ok(())

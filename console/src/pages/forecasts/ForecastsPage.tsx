@@ -1,4 +1,4 @@
-// The forecast of a VM's metric or of a query, and the previous forecast beside what then happened.
+// The forecast of a VM's metric or of a query, and the previous forecast compared with the actual values.
 import { useQuery } from '@tanstack/react-query'
 import { useSearch } from '@tanstack/react-router'
 import { asProblem, request } from '../../api/client'

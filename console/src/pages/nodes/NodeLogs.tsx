@@ -1,4 +1,4 @@
-// What a node's daemon has logged since its start.
+// The log of a node's daemon since its start.
 import { objectPath } from '../../api/kinds'
 import type { Node } from '../../api/types'
 import { LogView } from '../../components/log/LogView'

@@ -328,7 +328,7 @@ pub(crate) async fn accept_stream(
     }
 }
 
-/// Tells the source whether its request is accepted.
+/// Reports to the source whether its request is accepted.
 async fn respond<T>(
     connection: &mut Box<dyn Duplex>,
     admit: impl Future<Output = Result<T>>,

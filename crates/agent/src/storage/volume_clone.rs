@@ -1,4 +1,4 @@
-//! Volume cloning: when a copy may be made, and what waits for it.
+//! Volume cloning: when a copy may be made, and which operations wait for it.
 //!
 //! The current content is copied only while nothing writes to it: the source's volume lock is held,
 //! and its VM does not start until the last copy of its disks is ready. A snapshot does not change

@@ -24,7 +24,7 @@ pub struct Onset {
 
 pub struct Tracker {
     detector: Detector,
-    /// The last samples, each with whether it was what the detector had learned to expect.
+    /// The last samples, each with whether the detector expected it.
     recent: VecDeque<(Sample, bool)>,
     /// The present deviation and its length.
     deviation: Option<(Onset, usize)>,

@@ -1,5 +1,5 @@
 //! Failed sign-ins that the store does not count: per address, and per unknown user name. Unknown
-//! names must lock out like real ones, or they could be told apart. Each node counts in memory.
+//! names must lock out like real ones, or they could be distinguished. Each node counts in memory.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

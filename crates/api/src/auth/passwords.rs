@@ -1,6 +1,6 @@
 //! Password hashing, which is deliberately expensive: 64 MiB and a large fraction of a second per
 //! hash. A few low-priority threads hash concurrently and the queue is bounded; further requests
-//! are told to retry.
+//! are asked to retry.
 
 use std::sync::Arc;
 

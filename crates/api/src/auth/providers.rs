@@ -6,7 +6,7 @@
 //!     └───▶ the user agrees at the provider ─▶ code ─┴▶ finish ─▶ the provider's tokens ─▶ oidc, github ─▶ session
 //! ```
 //!
-//! Nothing is stored between the steps, so any node can finish a sign-in that another began.
+//! Nothing is stored between the steps, so any node can finish a sign-in that another started.
 //! Provider metadata is not cached, so the next sign-in picks up rotated keys. The provider's
 //! tokens are used once, here, and never reach a client.
 

@@ -31,7 +31,7 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
     Operation::new("nodes", "propose_balance", "Proposes migrations that even out node load.")
         .describe("The fewest migrations that achieve the requested gain. Nothing is changed.")
         .query("gain", &gain, what)
-        .query("load", &load, "What counts as a node's load; `allocated` by default.")
+        .query("load", &load, "The measure of a node's load; `allocated` by default.")
         .query("max_moves", &moves, "The most migrations; never more than 32.")
         .json_response(200, "The proposal.", "Balance")
         .problems(&[406, 422])

@@ -40,7 +40,7 @@ pub struct Earlier {
 }
 
 impl Claim {
-    /// `path` and `body` tell whether a repeated request is the same.
+    /// `path` and `body` determine whether a repeated request is the same.
     pub fn new(actor: &str, key: &str, path: &str, body: &serde_json::Value) -> Self {
         Self {
             key: format!("{PREFIX}{}", entropy::sha256_hex(format!("{actor}\n{key}"))),

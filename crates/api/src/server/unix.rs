@@ -2,7 +2,7 @@
 //! address.
 //!
 //! The file mode controls access: 0600, or 0660 with a group. The socket is created in a private
-//! directory and moved into place after its mode is set, so nobody can connect earlier.
+//! directory and moved into place after its mode is set, so no client can connect earlier.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -17,7 +17,7 @@ use tokio::net::UnixListener;
 const NAME: &str = "api.sock";
 const PRIVATE: &str = "api.new";
 
-/// Binds the socket, replacing what a former daemon left; the caller holds the directory's lock.
+/// Binds the socket, replacing a previous daemon's socket; the caller holds the directory's lock.
 /// Members of `group`, by name or number, may use it.
 pub(super) fn bind(data_dir: &Path, group: Option<&str>) -> Result<(PathBuf, UnixListener)> {
     let path = data_dir.join(NAME);

@@ -20,7 +20,7 @@ async fn data(server: &Server, query: &str, variables: Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn graphql_does_what_rest_does() {
+async fn graphql_matches_rest() {
     let server = Server::start().await;
     let created = data(
         &server,

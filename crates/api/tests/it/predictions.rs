@@ -150,7 +150,7 @@ async fn a_forecast_reads_only_the_series_of_its_caller() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forecast_from_the_past_does_not_use_what_then_happened() {
+async fn a_forecast_from_the_past_ignores_later_samples() {
     let server = Server::start().await;
     let forecast = async |later: f64| {
         let values: Vec<f64> =

@@ -1,6 +1,6 @@
 //! A server for one disk of a backup, from which a running guest reads.
 //!
-//! It runs for as long as it has clients, so nobody needs to know its process to stop it.
+//! It runs for as long as it has clients, so no process ID is needed to stop it.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -19,7 +19,7 @@ use crate::key::hex;
 use crate::{BlockSource, Namespace, Result};
 
 const PROFILES: &str = "profiles";
-/// The number of earlier boots that a profile object holds, beside the latest.
+/// The number of earlier boots that a profile object holds, in addition to the latest.
 const EARLIER_BOOTS: usize = 2;
 /// Ends each boot in a profile object.
 const END_OF_BOOT: u64 = u64::MAX;

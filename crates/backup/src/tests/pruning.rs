@@ -1,4 +1,4 @@
-//! Prune beside writers, readers and other prunes.
+//! Pruning concurrently with writers, readers and other prunes.
 
 use std::pin::pin;
 

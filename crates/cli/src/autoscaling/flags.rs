@@ -96,7 +96,7 @@ struct VerticalFlags {
 
 #[derive(Debug, Clone, Args, Serialize)]
 struct HealthFlags {
-    /// What a running member must pass to be healthy [default: auto]
+    /// Health check for running members [default: auto]
     #[arg(long = "health-check", value_enum, value_name = "CHECK")]
     check: Option<Check>,
     /// Minimum time from the start of a guest until it serves or is paused [default: 0s]

@@ -21,7 +21,7 @@ pub struct BalanceArgs {
     /// Reduce the imbalance by this many percentage points [default: as far as worthwhile]
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     gain: Option<u32>,
-    /// What counts as a node's load [default: allocated]
+    /// Measure of a node's load [default: allocated]
     #[arg(long, value_enum)]
     load: Option<Load>,
     /// Migrate at most this many VMs [default: 32]
@@ -53,7 +53,7 @@ pub struct RebalancerArgs {
     /// Period of the budget [initially: 1h]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     period: Option<Seconds>,
-    /// What counts as a node's load [initially: measured]
+    /// Measure of a node's load [initially: measured]
     #[arg(long, value_enum)]
     load: Option<Load>,
     /// Imbalance from which it acts [initially: 10%]

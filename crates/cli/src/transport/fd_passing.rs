@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_file_goes_with_the_first_bytes_and_never_again() {
+    async fn the_file_is_sent_once_with_the_first_bytes() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, "content").unwrap();

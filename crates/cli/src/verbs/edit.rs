@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_patch_says_only_what_changed() {
+    fn a_patch_contains_only_changes() {
         let before = json!({"a": 1, "b": {"c": 2, "d": [1]}, "e": 3});
         let after = json!({"a": 1, "b": {"c": 5, "d": [1, 2]}, "f": {"g": 1}});
         let expected = json!({"b": {"c": 5, "d": [1, 2]}, "e": null, "f": {"g": 1}});

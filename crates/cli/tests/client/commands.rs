@@ -53,7 +53,7 @@ async fn immediate_delete_needs_no_task() {
 }
 
 #[tokio::test]
-async fn exec_is_binary_safe_and_ends_with_the_guests_code() {
+async fn exec_is_binary_safe_and_exits_with_the_guests_code() {
     let server = Server::start(|_| {
         ok(json!({"exit_code": 42, "stdout": "AP8NCg==", "stderr": "/g==", "truncated": false}))
     });
@@ -263,7 +263,7 @@ async fn a_create_that_broke_is_tried_once_more_under_the_same_key() {
 }
 
 #[tokio::test]
-async fn set_sends_only_what_changes() {
+async fn set_sends_only_changed_fields() {
     let server = Server::start(|_| ok(json!({})));
     run(&server, "set web --memory 8GiB --label a=b --label c-").await;
     let patch = server.shared.only("PATCH /v1/projects/default/vms/web");

@@ -17,7 +17,7 @@ use crate::program::{client_for, feed, run};
 use crate::server::{Reply, Server, Socket, UID, ok, problem, send};
 
 #[tokio::test]
-async fn logs_come_as_they_are() {
+async fn logs_are_returned_unchanged() {
     let server = Server::start(|_| {
         let (sender, receiver) = mpsc::unbounded_channel();
         sender.send(Bytes::from_static(b"boot\xff\r\n")).unwrap();

@@ -1,4 +1,4 @@
-//! What a scaling group needs to know about its load balancer.
+//! A scaling group's view of its load balancer.
 
 use std::collections::BTreeMap;
 

@@ -22,7 +22,7 @@ const DECISIONS: &str = "decisions";
 /// How many decisions the status keeps. Events record all of them.
 const DECISIONS_KEPT: usize = 50;
 
-/// What the autoscaler remembers about one group. Losing it only delays a scale-in.
+/// The autoscaler's in-memory state for one group. Losing it only delays a scale-in.
 #[derive(Debug, Clone, Default)]
 pub struct Evaluator {
     stabilizer: Stabilizer,

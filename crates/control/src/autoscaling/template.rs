@@ -190,7 +190,7 @@ fn sections(version: u64) -> [String; 2] {
     [format!("versions/{version}"), format!("definitions/{version}")]
 }
 
-/// Rejects what only one VM can have, then admits a member without committing it.
+/// Rejects settings that must be unique to one VM, then admits a member without committing it.
 fn check(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
     check_labels(&spec.labels).map_err(|error| error.at("spec.labels"))?;
     if spec.labels.contains_key(LABEL) {

@@ -1,4 +1,4 @@
-//! What the controllers of policies, boot tests and DR plans share: they submit requests through
+//! Shared code of the policy, boot test and DR plan controllers: they submit requests through
 //! normal admission, and wait for the tasks of those requests.
 
 use std::collections::BTreeMap;

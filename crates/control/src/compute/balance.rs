@@ -239,7 +239,7 @@ fn physical_size(node: &Object<Node>) -> Option<Capacity> {
     Some(Capacity { cpu: MilliCpu(u64::from(report.cpus) * 1000), memory })
 }
 
-/// A VM's allocation, or with `usage` what it uses.
+/// A VM's allocation, or with `usage` its measured usage.
 fn load_of(vm: &Object<Vm>, usage: Option<&VmUsage>) -> Capacity {
     let size = match usage {
         Some(usage) => usage.get(&vm.meta.uid).copied(),

@@ -232,7 +232,7 @@ fn release_reservation(migration: &Migration) -> Vec<novacron_store::CounterAdd>
     capacity::release(&placement)
 }
 
-/// Tells the node that the VM is leaving to clean up. Pools that still contain files of its disks
+/// Requests a cleanup on the node that the VM leaves. Pools that still contain files of its disks
 /// are protected from deletion.
 pub(crate) fn request_cleanup(
     txn: &mut Txn,
@@ -272,7 +272,7 @@ fn migration_summary(migration: &Migration) -> MigrationReport {
     }
 }
 
-/// Ends the migration: deletes its sections and records the outcome in its task.
+/// Finishes the migration: deletes its sections and records the outcome in its task.
 fn finish_migration(
     snapshot: &Snapshot,
     vm_key: &str,

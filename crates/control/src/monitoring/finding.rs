@@ -1,4 +1,4 @@
-//! Findings: what one evaluation of a rule found to be wrong.
+//! Findings: the problems that one evaluation of a rule detected.
 
 use std::collections::BTreeMap;
 

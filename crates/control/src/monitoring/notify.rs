@@ -22,7 +22,7 @@ const LEDGER: &str = "ledger";
 /// Alertmanager resolves an alert that is not sent again, so it is repeated at this interval.
 pub const ALERTMANAGER_INTERVAL: Seconds = Seconds(60);
 
-/// What a route has sent, by the fingerprint of each group's labels.
+/// A route's sent notifications, by the fingerprint of each group's labels.
 type Ledger = BTreeMap<String, Sent>;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

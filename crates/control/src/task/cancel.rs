@@ -16,7 +16,7 @@ use crate::events::display_ref;
 use crate::index::OPEN;
 use crate::storage::{image, storage_placement, volume, volume_copy};
 
-/// Requests cancellation. The task ends once its work is rolled back.
+/// Requests cancellation. The task finishes once its work is rolled back.
 pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted> {
     if task.status.outcome.is_some() {
         return Err(Error::conflict(format!("task {} has ended already", task.name())));

@@ -338,7 +338,7 @@ fn cancel_if_superseded(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
         Run::Stopped => "stop",
         Run::Paused => "pause",
     };
-    let message = format!("VM \"{}\" was told to {action} meanwhile", vm.name());
+    let message = format!("VM \"{}\" received a later request to {action}", vm.name());
     Verdict::Cancelled(Some(Error::new(Code::Conflict, message)))
 }
 

@@ -45,7 +45,7 @@ fn a_vm_is_placed_on_a_node_with_its_driver() {
 }
 
 #[test]
-fn what_a_driver_lacks_is_refused_with_its_name() {
+fn an_unsupported_capability_is_refused_by_name() {
     let mut world = world();
     world.create::<Volume>("data", json!({"size": 1 << 30})).unwrap();
     world.create::<Vm>("web", container(&json!({}))).unwrap();

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::fixture::{World, error_text};
 
 #[test]
-fn create_task_ends_when_the_vm_matches_its_spec() {
+fn create_task_finishes_when_the_vm_matches_its_spec() {
     let mut world = World::single();
     let running = world.create::<Vm>("a", json!({"run": "running"})).unwrap();
     let stopped = world.create::<Vm>("b", json!({})).unwrap();
@@ -152,7 +152,7 @@ fn a_later_opposite_request_cancels_the_earlier() {
     let stop =
         world.vm_action("a", |request, vm| vm::stop(request, vm, &StopRequest::default())).unwrap();
     world.run();
-    assert_eq!(world.outcome(start), "cancelled: VM \"a\" was told to stop meanwhile");
+    assert_eq!(world.outcome(start), "cancelled: VM \"a\" received a later request to stop");
     assert_eq!(world.outcome(stop), "succeeded");
 }
 

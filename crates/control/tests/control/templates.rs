@@ -95,7 +95,7 @@ fn a_copied_image_is_deleted_with_its_last_version() {
 }
 
 #[test]
-fn what_only_one_vm_can_have_is_refused() {
+fn settings_unique_to_one_vm_are_refused() {
     let mut world = World::single();
     for (field, value, expected) in [
         ("nics", json!([{"ports": [{"host": 80, "guest": 80}]}]), "spec.vm.nics[0]: "),

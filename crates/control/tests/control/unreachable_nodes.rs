@@ -29,7 +29,7 @@ fn image_deletion_names_the_lost_node_and_completes_when_it_returns() {
 }
 
 #[test]
-fn volume_deletion_on_a_lost_node_ends_at_once() {
+fn volume_deletion_on_a_lost_node_finishes_immediately() {
     let mut world = World::single();
     world.create::<Volume>("data", json!({"size": Bytes::gib(1)})).unwrap();
     world.run();

@@ -17,7 +17,7 @@ use crate::Image;
 pub(crate) const ROOT_FILE: &str = "root.json";
 pub(crate) const RUN_FILE: &str = "run.json";
 
-/// What a container's root file system was created from.
+/// The source of a container's root file system.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RootRecord {
     /// A digest of the container's settings.

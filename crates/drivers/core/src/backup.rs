@@ -65,7 +65,7 @@ pub struct DiskExport {
     /// The disk as the guest sees it now. If present, `view` cannot tell its holes from backing
     /// data: a range is empty if it is zero here and, when queried afterwards, a hole in `view`.
     pub current: Option<NbdExport>,
-    /// Ends the export's own process, if it has one.
+    /// Stops the export's own process, if it has one.
     pub close: BoxFuture<'static, ()>,
 }
 
@@ -116,7 +116,7 @@ pub trait Backups: Send + Sync {
     async fn export(&self, capture: &Capture) -> Result<Vec<DiskExport>>;
 
     /// Removes everything but the bitmaps of a capture in any stage, also one that an earlier
-    /// daemon began. Idempotent.
+    /// daemon started. Idempotent.
     async fn release(&self, vm: Uuid) -> Result<()>;
 
     /// Starts to overwrite a disk that no guest uses. `is_empty` allows it to skip zeros.

@@ -9,7 +9,7 @@ use novacron_model::compute::vm::container::ImageReference;
 use novacron_model::network::Cidr;
 use uuid::Uuid;
 
-/// What a container runs.
+/// A container's workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Container {
     pub image: ContainerImage,

@@ -61,7 +61,7 @@ pub trait DiskMoves: Send + Sync {
     /// Resumes held I/O on the target. Idempotent.
     async fn switch(&self, handle: &Handle, id: Uuid) -> Result<()>;
 
-    /// Ends a mirror in any state; the guest continues on the source. Idempotent.
+    /// Cancels a mirror in any state; the guest continues on the source. Idempotent.
     async fn abandon(&self, handle: &Handle, id: Uuid) -> Result<()>;
 
     /// Closes the obsolete disk of an ended mirror. Returns `false` if the guest uses that disk.

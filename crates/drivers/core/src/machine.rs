@@ -45,7 +45,7 @@ pub struct Machine {
     pub cdroms: Vec<CdromDrive>,
     /// Read-only `cidata` disk.
     pub cidata: Option<PathBuf>,
-    /// What the guest runs, if it is a container.
+    /// The workload, if the guest is a container.
     pub container: Option<Container>,
     pub nics: Vec<NicPort>,
     /// Host devices to pass through.

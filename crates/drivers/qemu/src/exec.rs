@@ -124,7 +124,7 @@ impl Session {
             Err(error) => ExecEvent::Error { error },
         };
         if self.items.send(ExecItem::Event(event)).await.is_err() {
-            // Nobody is left to receive an error.
+            // No caller is left to receive an error.
             let _ = self.spool.signal(SIGHUP).await;
         }
         drop(self.items);

@@ -72,7 +72,7 @@ impl Frozen for Hold {
     }
 }
 
-/// Keeps the guest frozen until the caller releases it or goes away.
+/// Keeps the guest frozen until the caller releases it or is dropped.
 async fn hold_frozen(
     guest: Arc<Guest>,
     reply_tx: oneshot::Sender<Result<()>>,

@@ -8,7 +8,7 @@
 //!        └── <data>/run/<uid>/      └──── pidfd ────────────────┘
 //! ```
 //!
-//! * `run_dir`, `log`: files on disk; `probe`, `platform`: what a QEMU binary or process has.
+//! * `run_dir`, `log`: files on disk; `probe`, `platform`: features of a QEMU binary or process.
 //! * `command`, `cpu`, `disk_io`, `tuning`, `spawn`, `user`, `cgroup`: starting QEMU.
 //! * `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it exited.
 //! * `vm_state`, `tpm`: VM state that persists across starts, and the TPM emulator.

@@ -1,5 +1,5 @@
-//! Finds the QEMU binary and asks it what it supports. Distributions build QEMU with different
-//! devices, machine types and libraries, so its version does not tell.
+//! Finds the QEMU binary and probes its features. Distributions build QEMU with different
+//! devices, machine types and libraries, so the version alone is not enough.
 
 use std::cmp::Reverse;
 use std::os::fd::OwnedFd;
@@ -25,7 +25,7 @@ const RHEL_BINARY: &str = "/usr/libexec/qemu-kvm";
 /// The number of machine types to report; upstream releases three a year.
 const MACHINE_TYPES_MAX: usize = 16;
 
-/// What a QEMU binary supports. The default assumes a complete, recent build.
+/// The features of a QEMU binary. The default assumes a complete, recent build.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct QemuFeatures {
     /// The versioned Q35 machine types, newest first; empty if unknown.

@@ -151,7 +151,7 @@ impl Default for MemberHealth {
     }
 }
 
-/// What a running member must pass to be healthy.
+/// The health check for running members.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberCheck {

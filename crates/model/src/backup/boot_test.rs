@@ -119,7 +119,7 @@ pub struct BootTestGuest {
     pub uid: Uuid,
 }
 
-/// What a node observed of a booting guest.
+/// A node's observations of a booting guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BootProbe {
     /// Absent if the timeout expired.

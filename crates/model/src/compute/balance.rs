@@ -22,7 +22,7 @@ pub struct Balance {
     pub before: u32,
     /// The predicted imbalance after all moves.
     pub predicted: u32,
-    /// What counts as load; absent for allocations.
+    /// The measure of load; absent for allocations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<BalanceLoad>,
     /// The imbalance of the allocations after the last move; absent for another load.
@@ -48,7 +48,7 @@ pub struct Move {
     pub refused: Option<Error>,
 }
 
-/// What counts as a node's load.
+/// The measure of a node's load.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BalanceLoad {

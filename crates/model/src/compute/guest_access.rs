@@ -80,7 +80,7 @@ pub enum ExecEvent {
     },
 }
 
-/// What a streamed `exec` produces.
+/// The output of a streamed `exec`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecItem {
     /// Bytes of [`STDOUT`] or [`STDERR`].

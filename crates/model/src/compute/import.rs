@@ -31,7 +31,7 @@ pub struct ImportRequest {
     /// The model of every NIC. By default, one that the guest is known to have a driver for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nic_model: Option<NicModel>,
-    /// Give the NICs new MAC addresses, as for a copy that runs beside the original.
+    /// Give the NICs new MAC addresses, as for a copy that runs alongside the original.
     #[serde(default)]
     pub new_macs: bool,
     /// The pool of the VM's volumes.

@@ -177,7 +177,7 @@ pub struct VmSpec {
     /// The driver that runs the guest; `qemu` if absent. It cannot be changed.
     #[serde(default, skip_serializing_if = "Driver::is_qemu")]
     pub driver: Driver,
-    /// What the guest runs, if the driver is `containerd` or `docker`.
+    /// The container's workload, if the driver is `containerd` or `docker`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<ContainerSpec>,
     /// The hypervisor, template, disks and networks, if the driver is `vsphere` or `hyperv`.
@@ -463,7 +463,7 @@ impl fmt::Display for VmState {
     }
 }
 
-/// What a node drain did to a VM, recorded so that it can be reverted.
+/// A node drain's effect on a VM, recorded so that it can be reverted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Away)]
 pub struct DrainRecord {

@@ -49,7 +49,7 @@ impl Kind for Alert {
     }
 }
 
-/// What a rule, route, silence or alert covers. Objects with scope `cluster` are stored in the
+/// The scope of a rule, route, silence or alert. Objects with scope `cluster` are stored in the
 /// default project, and every operation on them needs its permission system-wide.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -119,7 +119,7 @@ pub enum AlertState {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AlertEvaluation {
-    /// One sentence that says what is wrong.
+    /// A one-sentence description of the problem.
     pub summary: String,
     /// When the summary was written.
     pub updated: Time,

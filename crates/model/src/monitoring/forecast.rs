@@ -58,7 +58,7 @@ pub struct SuppliedSeries {
     pub step: Option<Seconds>,
 }
 
-/// What to forecast: exactly one of `vm`, `node`, `query` and `series`.
+/// The series to forecast: exactly one of `vm`, `node`, `query` and `series`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ForecastRequest {
     /// The project of `vm` (`default` by default), or the one that `query` is limited to.
@@ -90,7 +90,7 @@ pub struct ForecastRequest {
     /// The probability of the prediction interval, from 0.5 to 0.99; 0.9 by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<f64>,
-    /// Forecast from this past time, using nothing later, and return what then happened.
+    /// Forecast from this past time, using nothing later, and return the actual values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Time>,
 }

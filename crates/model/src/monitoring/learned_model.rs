@@ -82,7 +82,7 @@ pub struct Training {
     pub inputs: usize,
     /// Those for which the model is used; its baseline is used for the others.
     pub inputs_using_model: usize,
-    /// What the errors measure. They are shares: 1 is 100 %.
+    /// The error metric. Errors are fractions: 1 is 100 %.
     pub measure: String,
     /// Absent if there is too little data, so that only the baseline is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use super::{Bytes, scale, split_number};
 use crate::error::{Code, Error, Result};
 
-/// What a size measures. It decides which numbers without a unit are implausible.
+/// The kind of a size. It decides which numbers without a unit are implausible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Measure {
     Memory,

@@ -1,4 +1,4 @@
-//! Decisions alone: VM after VM, each in the knowledge of those before it, and nothing written.
+//! The scheduler alone: places VMs in sequence, accounting for earlier ones, without committing.
 
 use std::time::Instant;
 
@@ -9,7 +9,7 @@ use novacron_model::tenancy::project::PlacementPolicy;
 use crate::fleet::{self, Size};
 use crate::trace::Arrivals;
 
-/// Decisions a second.
+/// Decisions per second.
 pub fn rate(nodes: usize, size: Size, vms: usize) -> Result<f64> {
     let mut trial = Simulation::of(&fleet::state(nodes, size)?, PlacementPolicy::Spread);
     let arrivals = Arrivals::new(1, 1.0).take(vms);

@@ -1,4 +1,4 @@
-//! Nodes that nobody runs, as their agents would have reported them.
+//! Synthetic nodes, with the reports that their agents would send.
 
 use anyhow::{Result, anyhow};
 use novacron_agent::Clock;
@@ -11,7 +11,7 @@ use novacron_store::{Snapshot, State, Txn, object};
 use serde_json::json;
 use uuid::Uuid;
 
-/// What guests may use of a node. CPUs are promised once.
+/// A node's allocatable capacity. CPUs are not overcommitted.
 #[derive(Debug, Clone, Copy)]
 pub struct Size {
     pub cpus: u32,
@@ -28,7 +28,7 @@ pub fn state(nodes: usize, size: Size) -> Result<Snapshot> {
     Ok(Snapshot::new(state.into()))
 }
 
-/// What exists in each cluster from the start.
+/// The initial objects of a cluster.
 pub fn bootstrap() -> Result<Txn> {
     let nothing = Snapshot::new(State::default().into());
     Ok(control::bootstrap(&nothing, SystemClock.now(), &mut Uuid::now_v7)?)
@@ -77,7 +77,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
     }
 }
 
-/// A VM that is only thought of.
+/// A VM object that is never stored.
 pub fn vm(cpus: u32, memory: Bytes) -> Result<Object<Vm>> {
     let meta = json!({
         "name": "vm", "project": "default", "uid": Uuid::nil(), "owner": "bench", "revision": 0,

@@ -1,5 +1,5 @@
 //! Placements through the log: the daemon's control loop on a replicated log with one voter, from its
-//! start until each VM has a node. The nodes have no agents, so nobody starts the VMs.
+//! start until each VM has a node. The nodes have no agents, so the VMs never start.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const WRITERS: usize = 512;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Placements a second.
+/// Placements per second.
 pub async fn rate(nodes: usize, size: Size, vms: usize) -> Result<f64> {
     let dir = std::env::temp_dir().join(format!("placement-{}", std::process::id()));
     std::fs::create_dir_all(&dir)?;
@@ -60,7 +60,7 @@ async fn measure(dir: &Path, nodes: usize, size: Size, vms: usize) -> Result<f64
     Ok(f64::from(u32::try_from(vms)?) / took.as_secs_f64())
 }
 
-/// How many VMs hold a share of a node.
+/// The number of placed VMs.
 fn placed(at: &Snapshot) -> i64 {
     at.state().counters("vms/").map(|(_, vms)| vms).sum()
 }
@@ -74,7 +74,7 @@ async fn commit(store: &Arc<RaftStore>, txns: Vec<Txn>) -> Result<()> {
     Ok(())
 }
 
-/// A VM without disks, as a request makes it.
+/// A VM without disks, created through admission.
 fn create(at: &Snapshot, number: usize, vm: Arrival) -> Result<Txn> {
     let project = object::get::<Project>(at, None, project::DEFAULT)?.context("no project")?;
     let mut request = Request {

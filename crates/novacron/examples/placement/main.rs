@@ -1,4 +1,4 @@
-//! How fast VMs are given their nodes, and how well: `placement rate NODES VMS`, `placement quality`.
+//! Benchmarks placement throughput and quality: `placement rate NODES VMS`, `placement quality`.
 //! Prints a line of JSON.
 
 mod decisions;
@@ -17,7 +17,7 @@ use serde_json::json;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Nodes that have room for all VMs.
+/// A node size with enough capacity for all VMs.
 const SIZE: Size = Size { cpus: 128, memory: Bytes::gib(1 << 10) };
 
 #[tokio::main]

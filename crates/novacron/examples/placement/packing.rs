@@ -1,8 +1,8 @@
-//! How well VMs are packed: the scheduler's `binpack` against rules that everybody knows, on the same
+//! Packing quality: compares the scheduler's `binpack` with standard heuristics on the same
 //! arrivals.
 //!
-//! A VM that fits nowhere when it comes goes away again. The cluster begins empty, and counts from when
-//! the first VMs of the longest lifetime have gone.
+//! A VM that fits on no host is rejected. The cluster starts empty, and measurement starts after
+//! the first VMs with the longest lifetime have left.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -14,11 +14,11 @@ use crate::rule::{CPUS, HOSTS, Host, Rule};
 use crate::trace::{Arrival, Arrivals};
 
 const SEEDS: u64 = 10;
-/// Hours.
+/// The measured interval, in hours.
 const FROM: f64 = 800.0;
 const UPTO: f64 = 2400.0;
 
-/// Of each rule, seed by seed: hosts in use at 70 % load, CPUs allocated at 130 %; both in percent.
+/// Per rule and seed: the percentage of hosts in use at 70 % load, and of CPUs allocated at 130 %.
 pub fn compare() -> Result<Value> {
     let mut results = json!({});
     for name in Rule::NAMES {
@@ -32,7 +32,7 @@ pub fn compare() -> Result<Value> {
     Ok(results)
 }
 
-/// In percent of all; added up over hours, and on average in the end.
+/// Utilization in percent: integrated over time during a run, and averaged in its result.
 #[derive(Debug, Default, Clone, Copy)]
 struct Used {
     hosts: f64,
@@ -57,7 +57,7 @@ struct Cluster {
     time: f64,
     used: Used,
     vms: Vec<(Arrival, usize)>,
-    /// When which VM leaves. Positive numbers are in the order of their bits.
+    /// Departure time and index of each VM. Positive floats sort like their bit patterns.
     leaving: BinaryHeap<Reverse<(u64, usize)>>,
 }
 
@@ -76,7 +76,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets VMs go whose time has come.
+    /// Advances the clock and removes the VMs whose lifetime has expired.
     fn advance(&mut self, upto: f64) -> Result<()> {
         while let Some(Reverse((end, number))) = self.leaving.peek().copied() {
             if f64::from_bits(end) > upto {

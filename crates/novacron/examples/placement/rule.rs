@@ -1,4 +1,4 @@
-//! Which host a VM gets.
+//! The placement rules to compare.
 
 use anyhow::{Context, Result, bail};
 use novacron_control::compute::scheduler::Simulation;
@@ -36,27 +36,27 @@ impl Host {
         self.cpus + vm.cpus <= CPUS && self.memory.0 + vm.memory.0 <= MEMORY.0
     }
 
-    /// What is free, as parts of a host.
+    /// The free CPUs and memory, as fractions of a host.
     fn free(&self) -> [f64; 2] {
         let of = host_fraction(self.cpus, self.memory);
         [1.0 - of[0], 1.0 - of[1]]
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "memory lies far below 2^53 bytes")]
+#[expect(clippy::cast_precision_loss, reason = "memory is far below 2^53 bytes")]
 fn host_fraction(cpus: u32, memory: Bytes) -> [f64; 2] {
     [f64::from(cpus) / f64::from(CPUS), memory.0 as f64 / MEMORY.0 as f64]
 }
 
 pub enum Rule {
-    /// NovaCron's own, and a VM to ask it with.
+    /// NovaCron's scheduler, and a VM object that is reused for each request.
     Binpack(Box<(Simulation, Object<Vm>)>),
-    /// The first on which it fits.
+    /// The first host on which the VM fits.
     FirstFit,
-    /// Where the least is free, CPUs and memory added up.
+    /// The host with the smallest sum of free CPUs and memory.
     BestFit,
-    /// Where the product of what is free and what is asked for is largest, of the hosts in use; an empty
-    /// one only when it fits on none of these.
+    /// The host in use with the largest dot product of free and requested resources. An empty host
+    /// is chosen only if the VM fits on no other.
     DotProduct,
 }
 
@@ -98,7 +98,7 @@ impl Rule {
         })
     }
 
-    /// The VM has left its host.
+    /// Releases the resources of a VM that has left its host.
     pub fn forget(&mut self, host: usize, vm: &Arrival) -> Result<()> {
         if let Self::Binpack(ours) = self {
             let (simulation, removed) = &mut **ours;
@@ -109,7 +109,7 @@ impl Rule {
     }
 }
 
-/// Of those that are as good the first.
+/// The host with the best score; the first one in a tie.
 fn best(hosts: &[Host], vm: &Arrival, points: impl Fn(&Host) -> f64) -> Option<usize> {
     let fit = hosts.iter().enumerate().filter(|(_, host)| host.fits(vm)).rev();
     fit.max_by(|(_, one), (_, other)| points(one).total_cmp(&points(other))).map(|(host, _)| host)

@@ -1,8 +1,8 @@
-//! VMs that come and go as those of a public cloud do.
+//! A synthetic trace of VM arrivals and lifetimes, modelled on a public cloud.
 //!
-//! Sizes and lifetimes are those of all VMs of Azure in 2019, as the analysis that comes with its public
-//! trace draws them (`docs/benchmarks.md` names it). Beyond the 100 hours that it draws, lifetimes go
-//! on to the 30 days of the trace.
+//! Sizes and lifetimes follow the plots in the analysis of Azure's public 2019 VM trace (cited in
+//! `docs/benchmarks.md`). The plots stop at 100 hours; lifetimes are extrapolated to the trace's
+//! 30 days.
 
 use novacron_model::Bytes;
 
@@ -11,7 +11,7 @@ const CPUS: [(f64, u32); 6] = [(0.29, 1), (0.29, 2), (0.23, 4), (0.12, 8), (0.06
 /// Share of the VMs, and their memory in GiB.
 const MEMORY: [(f64, u64); 7] =
     [(0.12, 2), (0.165, 4), (0.33, 8), (0.145, 16), (0.145, 32), (0.065, 64), (0.03, 128)];
-/// Share of the VMs that live no longer than so many hours.
+/// The cumulative distribution of lifetimes, in hours.
 const LIFETIMES: [(f64, f64); 8] = [
     (0.0, 0.05),
     (0.65, 1.0),
@@ -22,7 +22,7 @@ const LIFETIMES: [(f64, f64); 8] = [
     (0.92, 100.0),
     (1.0, 720.0),
 ];
-/// Share of the VMs whose memory is as large among all as their CPUs are; the others have any.
+/// Share of the VMs whose memory is at the same quantile as their CPUs; it is random for the rest.
 const MATCHED: f64 = 0.7;
 
 /// All times are hours.
@@ -34,7 +34,7 @@ pub struct Arrival {
     pub memory: Bytes,
 }
 
-/// Arrivals at random moments which, if all found room, would keep so many CPUs busy.
+/// Random arrivals that would keep the given number of CPUs busy if all were placed.
 pub struct Arrivals {
     random: Random,
     time: f64,
@@ -65,7 +65,7 @@ impl Iterator for Arrivals {
     }
 }
 
-/// What a VM takes on average.
+/// The mean CPU-hours of a VM.
 fn cpu_hours() -> f64 {
     const STEPS: u32 = 100_000;
     let cpus: f64 = CPUS.iter().map(|(share, cpus)| share * f64::from(*cpus)).sum();
@@ -82,7 +82,7 @@ fn pick<T: Copy>(shares: &[(f64, T)], at: f64) -> T {
     found.unwrap_or(&shares[shares.len() - 1]).1
 }
 
-/// Between the points of the curve its logarithm is a straight line.
+/// Interpolates logarithmically between the points of the curve.
 fn lifetime(at: f64) -> f64 {
     let next = LIFETIMES.iter().position(|(share, _)| at < *share).unwrap_or(LIFETIMES.len() - 1);
     let ((from, shorter), (to, longer)) = (LIFETIMES[next - 1], LIFETIMES[next]);

@@ -1,4 +1,4 @@
-//! A decision as each request takes it: from a snapshot and a user to yes or no, with nothing remembered.
+//! The latency of one authorization decision, computed from a snapshot without caching.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,12 +12,12 @@ use novacron_store::{MemStore, Store, object};
 use serde_json::{from_value, json};
 use uuid::Uuid;
 
-/// And as many projects.
+/// The number of users, and of projects.
 const USERS: usize = 1000;
-/// Each user has these in three projects.
+/// Each user has each of these roles in one project.
 const ROLES: [&str; 3] = ["admin", "member", "viewer"];
 
-/// Microseconds of each.
+/// The latency of each decision in microseconds.
 pub async fn micros() -> Result<Vec<f64>> {
     let store = Arc::new(MemStore::new());
     store

@@ -1,4 +1,5 @@
-//! What sharing a cluster costs where no API is needed to see it: a decision, and the history. Prints a line of JSON.
+//! Benchmarks the multi-tenancy costs that need no API server: authorization and history
+//! replication. Prints a line of JSON.
 
 mod decision;
 mod projection;

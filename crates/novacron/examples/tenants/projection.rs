@@ -1,4 +1,4 @@
-//! Entries of the audit on their way from a replicated log into SQLite, and from there into PostgreSQL.
+//! Replication of audit entries from the Raft log to SQLite, and from there to PostgreSQL.
 
 use std::time::{Duration, Instant};
 
@@ -16,11 +16,11 @@ use novacron_store::{Store, Txn};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-/// Copied at once, in each of some rounds; then as many again are committed, one each millisecond.
+/// Rows copied per round. The lag test then commits as many again, one per millisecond.
 const ROWS: u32 = 10_000;
 const ROUNDS: u32 = 5;
 
-/// Of SQLite and of PostgreSQL: rows a second in each round, and how far it was behind at each look.
+/// For SQLite and PostgreSQL: rows per second in each round, and the lag at each poll.
 pub async fn measure() -> Result<[Value; 2]> {
     let (dir, server) = (tempfile::tempdir()?, Postgres::start()?);
     let store = RaftStore::open(&dir.path().join("store"), Options::default()).await?;
@@ -41,7 +41,9 @@ pub async fn measure() -> Result<[Value; 2]> {
     };
     let (near, far, ()) = tokio::select! {
         lags = watched => lags?,
-        _ = futures::future::join(sync.run(), mirror(&sync, &url, drop)) => anyhow::bail!("nobody copies"),
+        _ = futures::future::join(sync.run(), mirror(&sync, &url, drop)) => {
+            anyhow::bail!("replication stopped")
+        }
     };
     store.shutdown().await;
     Ok([json!({"rates": rates[0], "lags_ms": near}), json!({"rates": rates[1], "lags_ms": far})])
@@ -70,7 +72,7 @@ async fn rate(from: &impl Origin, to: &Database) -> Result<f64> {
     Ok(f64::from(u32::try_from(rows)?) / started.elapsed().as_secs_f64())
 }
 
-/// Milliseconds since the first entry was due that a database lacks, until it has all.
+/// Samples a database's replication lag in milliseconds until it has all entries.
 async fn lags(database: &Database, started: Instant) -> Result<Vec<u128>> {
     let mut lags = Vec::new();
     loop {

@@ -26,7 +26,7 @@ pub async fn start(node: &Node) -> Result<ServerHandle> {
     Ok(server)
 }
 
-/// Tells clients why the node cannot serve yet.
+/// Reports to clients why the node cannot serve yet.
 pub async fn start_standby(node: &Node) -> Result<StandbyServer> {
     StandbyServer::start(&role_config(node), node.status.subscribe())
         .await

@@ -7,7 +7,7 @@ use novacron_leader::lead;
 
 use crate::server::{Node, Role};
 
-/// Uses the daemon's shutdown signal instead of its own stop signal: planning ends as soon as
+/// Uses the daemon's shutdown signal instead of its own stop signal: planning stops as soon as
 /// shutdown begins, before the agents stop.
 pub fn service(node: &Node) -> Option<Arc<dyn NodeService>> {
     let Role::Replica { member, store } = &node.role else { return None };

@@ -22,7 +22,7 @@ use uuid::Uuid;
 use crate::server::{Node, Role};
 use capacity::CapacityMetrics;
 
-/// How often the trainer looks for tasks, and the rebalancer at its settings.
+/// How often the trainer polls for tasks, and the rebalancer reads its settings.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CAPACITY_INTERVAL: Duration = Duration::from_mins(15);
 

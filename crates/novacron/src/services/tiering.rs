@@ -82,7 +82,7 @@ impl Tiering {
     async fn lead(&self) {
         self.store.catch_up().await;
         let cache = HistoryCache::default();
-        // The circumstances of each policy's last evaluation. A change of any makes it due.
+        // The inputs of each policy's last evaluation. A change of any makes it due.
         let mut done: BTreeMap<Uuid, (u64, u64, bool)> = BTreeMap::new();
         loop {
             sleep(POLL_INTERVAL).await;

@@ -27,7 +27,7 @@ impl Durable {
         .await
     }
 
-    /// Records that other members are being told that this index is committed.
+    /// Records that other members are being notified that this index is committed.
     pub fn announce_commit(&self, index: u64) {
         let mut log = index::lock(&self.0);
         log.announced_commit = log.announced_commit.max(index);
@@ -54,7 +54,7 @@ impl Durable {
         self.wait(|log| log.failure().map(drop)).await;
     }
 
-    /// Sets whether there are other voters; a single voter has nobody to write in parallel with.
+    /// Sets whether there are other voters; a single voter has no peer to write in parallel with.
     pub fn has_others(&self, others: bool) {
         index::lock(&self.0).has_others = others;
     }

@@ -36,7 +36,7 @@ use crate::peers::{CallError, Peer, Peers};
 const CONNECT: Duration = Duration::from_secs(3);
 /// The keep-alive ping interval of an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
-/// The connection is closed if a ping is not answered within this time.
+/// The connection is closed if a ping gets no response within this time.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first delay between probes of a disconnected member; short, because its process may be
 /// exiting.
@@ -116,7 +116,7 @@ impl PeerConnections {
             if refused.take_message().is_some() {
                 not_sent(to, refused.error())
             } else {
-                CallError::NoResponse(format!("{to} does not answer: {}", refused.error()))
+                CallError::NoResponse(format!("{to} does not respond: {}", refused.error()))
             }
         })
     }
@@ -222,11 +222,11 @@ impl Peers for PeerConnections {
             let connection = self.rpc_connection(to).await.map_err(|error| not_sent(to, &error))?;
             connection.call(&request).await.map_err(|failure| match failure {
                 Failure::NotSent => not_sent(to, &"the connection is closed"),
-                Failure::NoResponse => CallError::NoResponse(format!("{to} has not answered")),
+                Failure::NoResponse => CallError::NoResponse(format!("{to} has not responded")),
             })
         };
         async move {
-            let timed_out = |_| CallError::NoResponse(format!("{to} has not answered in time"));
+            let timed_out = |_| CallError::NoResponse(format!("{to} has not responded in time"));
             tokio::time::timeout(within, call).await.map_err(timed_out)?
         }
         .boxed()

@@ -20,7 +20,7 @@ pub(super) struct ToolOutput {
     pub stderr: String,
 }
 
-/// Runs a command. It is killed after `limit`, and when its caller or the daemon goes away.
+/// Runs a command. It is killed after `limit`, and when its caller is dropped or the daemon exits.
 pub(super) async fn run(
     mut command: Command,
     operation: &str,

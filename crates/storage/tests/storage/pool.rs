@@ -215,7 +215,7 @@ async fn images_are_read_only_and_deleted_completely() {
 }
 
 #[tokio::test]
-async fn a_missing_qemu_img_says_what_to_install() {
+async fn a_missing_qemu_img_names_the_package() {
     let dir = tempfile::tempdir().unwrap();
     let pool = DirPool::open(dir.path().join("pool"), QemuImg::new("/nowhere/qemu-img")).await;
     let (_, base) = image(pool.as_ref().unwrap()).await;

@@ -22,7 +22,7 @@ use crate::pool::{SharedPools, SimPools};
 const CPUS: u32 = 16;
 const MEMORY: Bytes = Bytes::gib(64);
 
-/// What all nodes of a simulated cluster share.
+/// The state that all nodes of a simulated cluster share.
 #[derive(Clone)]
 pub struct Options {
     pub clock: Arc<dyn Clock>,

@@ -69,7 +69,7 @@ impl Caller {
         of: impl Fn(&Machines) -> &BTreeMap<Name, T>,
     ) -> Result<T> {
         let machines = self.network.lock();
-        let unreachable = || Error::unavailable("it does not answer");
+        let unreachable = || Error::unavailable("it does not respond");
         if machines.partitioned.contains(node) || machines.partitioned.contains(&self.node) {
             return Err(unreachable());
         }

@@ -652,7 +652,7 @@ fn content(bytes: bytes::Bytes) -> Content {
 /// `missing` is not found.
 async fn fetch(url: &str, progress: &Progress) -> Result<(ImageKind, Bytes)> {
     if url.ends_with("missing") {
-        return Err(Error::unavailable("the server answers 404 Not Found"));
+        return Err(Error::unavailable("the server returned 404 Not Found"));
     }
     for step in 0..STEPS {
         let (done, total) = (FETCHED.0 / STEPS * step, FETCHED.0);

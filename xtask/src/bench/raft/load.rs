@@ -51,7 +51,7 @@ pub fn run(to: SocketAddr, work: Work, clients: usize, duration: Duration) -> Re
         }
         let responses = connection.responses()?;
         now = Instant::now();
-        ensure!(now - started < duration + TIMEOUT, "calls are not answered");
+        ensure!(now - started < duration + TIMEOUT, "calls timed out");
         for response in responses {
             ensure!(response.message.is_some(), "a call was refused");
             if let Some((client, sent)) = in_flight.remove(&response.call) {

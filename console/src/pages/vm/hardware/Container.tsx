@@ -1,4 +1,4 @@
-// What a container runs: its image, command and environment.
+// A container's image, command and environment.
 import type { ReactNode } from 'react'
 import type { Vm, VmPatch } from '../../../api/types'
 import { TextArea, TextField } from '../../../components/Field'

@@ -73,7 +73,7 @@ struct Observations {
     lease_expired: bool,
 }
 
-/// What the loop does after one pass.
+/// The loop's next action after one pass.
 enum Next {
     Again,
     /// Sleep until a wake-up or the timeout.

@@ -121,7 +121,7 @@ pub fn end_run(runtime: &mut Runtime, view: &View<'_>, cause: ExitCause, detail:
     enter(runtime, VmState::Stopping, None, view.now);
 }
 
-/// Moves to a state; `since` tells when it was entered.
+/// Moves to a state; `since` records when it was entered.
 pub fn enter(runtime: &mut Runtime, state: VmState, reason: Option<String>, now: Time) {
     if runtime.state != state {
         runtime.state = state;

@@ -11,7 +11,7 @@ pub struct RuntimeEvent {
     pub text: String,
 }
 
-/// What happened between two reports of the VM called `name`.
+/// The events between two reports of the VM called `name`.
 pub fn between(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
     let mut new_events = Vec::new();
     if new.exit != old.exit

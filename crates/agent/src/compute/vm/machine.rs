@@ -26,7 +26,7 @@ use crate::storage::volume_clone;
 use crate::storage::volume_move::check_settled;
 
 /// Linux reserves 64 MiB for 32-bit DMA if memory can appear above 4 GiB. Virtual devices do not
-/// use it, so a directly booted kernel is told to reserve 4 MiB.
+/// use it, so a directly booted kernel is configured to reserve 4 MiB.
 const SMALL_BOUNCE_BUFFER: &str = "swiotlb=2048";
 
 /// The disks of a VM that are not ready here, in their order.

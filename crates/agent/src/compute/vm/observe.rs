@@ -9,7 +9,7 @@ use novacron_store::{Key, Snapshot, object};
 use super::view::{Guest, SnapshotWork};
 use crate::node::{Node, project_of};
 
-/// A VM's live process, or what is known about its exit.
+/// A VM's live process, or the known details of its exit.
 pub(super) enum ProcessState {
     Live(Box<Guest>),
     Gone { exit_message: Option<String> },

@@ -1,4 +1,4 @@
-//! The restart policy: what happens after a guest exits. Pure.
+//! The restart policy: chooses the action after a guest exits. Pure.
 
 use novacron_model::compute::vm::{ExitCause, RestartPolicy};
 use novacron_model::{Seconds, Time};
@@ -9,7 +9,7 @@ pub const BACK_OFF_MAX: Seconds = Seconds(60);
 /// A guest that ran this long before it crashed restarts with the shortest back-off.
 pub const STABLE_RUN: Seconds = Seconds(600);
 
-/// What happens after a guest exits.
+/// The action to take after a guest exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consequence {
     /// The VM stays stopped; this is not a failure.
@@ -22,7 +22,7 @@ pub enum Consequence {
     Retry(Seconds),
 }
 
-/// What to do after a guest exits that should be running. `restarts` is the number of earlier
+/// The action after a guest that should be running exits. `restarts` is the number of earlier
 /// policy restarts that still count.
 pub fn after_exit(policy: RestartPolicy, cause: ExitCause, restarts: u32) -> Consequence {
     let retry = Consequence::Retry(back_off(restarts));

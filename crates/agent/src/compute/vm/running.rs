@@ -219,7 +219,7 @@ fn give_up(
 ) {
     let seconds = stop_options.timeout.0;
     let text = format!("the guest did not stop within {seconds} s");
-    let error = Error::new(Code::Timeout, text).hint("stop it with force, or look at its console");
+    let error = Error::new(Code::Timeout, text).hint("stop it with force, or check its console");
     fail(runtime, view, why, error);
     let state = match guest.observed.phase {
         Phase::Running => VmState::Running,

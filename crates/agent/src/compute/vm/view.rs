@@ -105,7 +105,7 @@ pub struct Unready {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Disks {
     Ready,
-    /// A sentence that says what is being waited for.
+    /// The reason for the wait, as a sentence.
     Waiting(String),
     Failed(String),
 }

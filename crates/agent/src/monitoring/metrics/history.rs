@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_is_the_mean_of_what_was_measured_in_it() {
+    fn a_step_is_the_mean_of_its_samples() {
         let mut history = History::default();
         for (second, cpu) in [(0, 100.0), (5, 200.0), (10, 600.0), (15, 50.0)] {
             history.add(at(second), &only_cpu(cpu));

@@ -1,5 +1,5 @@
 //! The state of a sign-in while the user is at the provider. The client holds it encrypted, so an
-//! authorization code is useful only to the client that began the sign-in.
+//! authorization code is useful only to the client that started the sign-in.
 
 use novacron_model::{DataKey, Error, Result, Secret, Time};
 use serde::{Deserialize, Serialize};

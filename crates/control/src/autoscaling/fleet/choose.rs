@@ -1,4 +1,4 @@
-//! Chooses what to do with a group's members, most urgent first.
+//! Chooses the actions for a group's members, most urgent first.
 
 use std::cmp::Reverse;
 
@@ -93,7 +93,7 @@ impl Context<'_> {
         })
     }
 
-    /// What one member needs, whatever the size of the group.
+    /// The action that one member needs, regardless of the size of the group.
     fn next_step(&mut self, position: usize) -> Option<Action> {
         let member = self.fleet.members[position].clone();
         let (settings, health) = (self.group.spec.health, self.health(&member));

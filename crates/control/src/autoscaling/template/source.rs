@@ -107,7 +107,7 @@ fn copy_disks(
     image::import(request, txn, Draft { meta, spec })
 }
 
-/// Removes what belongs to one VM only, except its volumes.
+/// Removes the settings that are specific to one VM, except its volumes.
 fn clear_unique_fields(spec: &mut VmSpec) {
     spec.protected = false;
     if let Some(cloud_init) = &mut spec.cloud_init {

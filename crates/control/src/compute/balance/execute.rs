@@ -70,7 +70,7 @@ fn find_vm(state: &Snapshot, vm: &ObjectRef) -> Option<Object<Vm>> {
     Some(found).filter(|found| found.meta.uid == vm.uid)
 }
 
-/// Starts the next move, or ends the task when all moves have finished.
+/// Starts the next move, or finishes the task when all moves are done.
 pub(crate) fn plan(
     state: &Snapshot,
     task_key: &str,

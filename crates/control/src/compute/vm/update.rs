@@ -98,7 +98,7 @@ pub(super) fn check_quota_shrink(
     new: &VmSpec,
 ) -> Result<()> {
     let (cpus, memory) = hardware::size_in_use(old).unwrap_or((old.spec.cpus, old.spec.memory));
-    // Per class: a guest that refuses an unplug keeps the old device reserved beside the new one.
+    // Per class: a guest that refuses an unplug keeps both the old and the new device reserved.
     let drops_device =
         old.spec.devices.iter().any(|it| requested(&new.devices, &it.class) < it.count);
     let shrinks = [

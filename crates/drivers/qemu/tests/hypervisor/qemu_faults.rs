@@ -360,7 +360,7 @@ async fn reused_pid_is_not_adopted() {
 }
 
 #[tokio::test]
-async fn without_qemu_the_driver_says_what_to_install() {
+async fn without_qemu_the_driver_names_the_package() {
     let qemu = Qemu::new();
     let config = QemuConfig { binary: "no-such-qemu".into(), ..qemu.config() };
     let error = QemuHypervisor::new(config).await.err().unwrap();

@@ -12,7 +12,7 @@ mod reference;
 
 pub use reference::ImageReference;
 
-/// What a container runs. Changes take effect at the next start.
+/// A container's workload. Changes take effect at the next start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ContainerSpec {
     /// An image in a registry, such as `docker.io/library/nginx:1.27`. Absent if `spec.image` names

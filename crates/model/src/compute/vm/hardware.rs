@@ -63,7 +63,7 @@ pub enum NicModel {
     E1000e,
 }
 
-/// What boots the machine.
+/// The machine's firmware.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Firmware {
@@ -137,7 +137,7 @@ pub struct Hardware {
 pub struct Pending {
     /// The field of the spec.
     pub field: String,
-    /// What changes: `memory 4 → 8 GiB`.
+    /// A description of the change: `memory 4 → 8 GiB`.
     pub text: String,
     /// Why applying it to the running guest failed, if that was attempted.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -7,7 +7,7 @@ use crate::compute::hypervisor::inventory::VmInfo;
 use crate::name::Name;
 use crate::units::Bytes;
 
-/// Where and from what a VM is created on a remote hypervisor. It cannot be changed.
+/// The location and source of a new VM on a remote hypervisor. It cannot be changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RemoteSpec {
     /// Defaults to the only hypervisor of the VM's driver that its project may use.

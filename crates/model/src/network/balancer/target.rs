@@ -153,7 +153,7 @@ impl TargetStatus {
     }
 }
 
-/// What a load balancer needs from a VM's node. Writer: the load balancer controller.
+/// A load balancer's requirements on a VM's node. Writer: the load balancer controller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     pub load_balancer: String,

@@ -1,4 +1,4 @@
-//! What alerting needs to know about each host: its addresses, which the routes of projects must
+//! The facts about each host that alerting needs: its addresses, which the routes of projects must
 //! not reach, and when its certificate expires.
 
 use std::collections::BTreeMap;

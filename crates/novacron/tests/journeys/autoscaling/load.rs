@@ -11,7 +11,7 @@ use crate::support::daemon::TIMEOUT;
 
 #[derive(Default)]
 struct Shared {
-    /// Requests per second. Zero ends the client.
+    /// Requests per second. Zero stops the client.
     rate: u32,
     responders: BTreeSet<String>,
     failures: Vec<String>,

@@ -99,7 +99,7 @@ fn an_ova_boots() {
 }
 
 #[test]
-fn definitions_boot_with_the_disks_beside_them() {
+fn definitions_boot_with_the_disks_in_their_directory() {
     let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
     write_disks(dir.path(), "monolithicFlat");
     for (name, text, bus, model) in [

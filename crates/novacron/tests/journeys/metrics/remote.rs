@@ -33,7 +33,7 @@ impl Drop for Prometheus {
 }
 
 #[test]
-fn prometheus_gets_every_sample_after_an_outage_and_then_answers_queries() {
+fn prometheus_gets_every_sample_after_an_outage_and_then_serves_queries() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
     let write = format!("remote_write_url = 'http://127.0.0.1:{port}/api/v1/write'\n");
     let mut daemon = start(dir.path(), &write);

@@ -12,7 +12,7 @@ const SETTINGS: &str = "[metrics]\ninterval = 1\n[alerts]\ninterval = 1\n";
 /// Uses a part of a CPU.
 const STEADY_LOAD: &str =
     "while :; do i=0; while [ $i -lt 1000 ]; do i=$((i+1)); done; sleep 0.15; done";
-/// Ends by itself, because it leaves little of that CPU to the rest of the machine.
+/// Exits by itself, because it leaves little of that CPU to the rest of the machine.
 const FULL_LOAD: &str = "while :; do :; done & sleep 45; kill $!";
 
 /// Puts a guest on the first CPU, with a priority above the machine's other work. A nice value

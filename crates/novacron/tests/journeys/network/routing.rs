@@ -203,7 +203,7 @@ fn drift_is_repaired_and_deletion_leaves_nothing() {
 }
 
 #[test]
-fn a_bandwidth_limit_drops_what_exceeds_it() {
+fn a_bandwidth_limit_drops_excess_traffic() {
     const TOTAL: usize = 4_000_000;
     let mut site = site_with_network();
     let limited = site.guest("default", "limited", "a", "--bandwidth 8Mbit");

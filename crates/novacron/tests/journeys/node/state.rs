@@ -362,7 +362,7 @@ fn a_data_directory_moves_to_another_disk() {
 }
 
 #[test]
-fn a_state_restored_beside_copied_pools_has_its_vms() {
+fn a_state_restored_with_copied_pools_has_its_vms() {
     let dir = tempfile::tempdir().unwrap();
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &[]);
     daemon.up();

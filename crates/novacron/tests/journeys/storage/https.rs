@@ -41,7 +41,7 @@ impl Authority {
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// Serves the files until the test's process ends.
+/// Serves the files until the test's process exits.
 fn serve(listener: TcpListener, tls: ServerConfig, files: Files) {
     let (tls, files) = (Arc::new(tls), Arc::new(files));
     std::thread::spawn(move || {

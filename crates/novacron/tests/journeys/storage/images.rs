@@ -306,7 +306,7 @@ impl Server {
         };
         let (requests, cut_after) = (server.requests.clone(), server.cut_after.clone());
         let (stall, file, sums) = (server.stall.clone(), Arc::new(file), server.sums.clone());
-        // Ends with the test's process.
+        // Stops when the test's process exits.
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 requests.fetch_add(1, Ordering::Relaxed);

@@ -84,7 +84,7 @@ async fn unreachable_source_is_reported_and_retried() {
     peers.partition(&fixture.machine.name);
     let task = launch(&fixture, "web", 1).await;
     let expected = "cannot copy image \"micro\" to node \"n2\": fetching from node \"n1\" failed: \
-                it does not answer";
+                it does not respond";
     fixture
         .wait_until("a reason", |fixture| {
             fixture.vm("web").status.reason.as_deref() == Some(expected)

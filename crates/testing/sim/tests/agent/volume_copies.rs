@@ -59,7 +59,7 @@ async fn a_vm_whose_disk_is_copied_starts_when_that_is_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clone_runs_beside_its_source() {
+async fn a_clone_runs_alongside_its_source() {
     let fixture = stopped().await;
     let task = clone(&fixture, None, Run::Running).await;
     assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
@@ -124,7 +124,7 @@ async fn wherever_the_daemon_dies_a_running_vm_is_cloned_and_no_snapshot_is_left
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_is_no_longer_wanted_ends_at_once() {
+async fn a_copy_that_is_no_longer_needed_stops_immediately() {
     let fixture = stopped().await;
     clone(&fixture, None, Run::Stopped).await;
     being_read(&fixture).await;

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::admission::ProjectRef;
 use crate::index;
 
-/// What the hypervisor reports about a VM.
+/// A VM's state as the hypervisor reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Observation {
     Unreachable,

@@ -9,7 +9,7 @@ const ADDRESS: &str = "10.89.0.1:8080";
 const ROUNDS: usize = 7;
 
 #[test]
-fn no_request_fails_while_guests_migrate_and_restart_beside_a_slow_flood() {
+fn no_request_fails_while_guests_migrate_and_restart_during_a_slow_flood() {
     let mut site = Site::start();
     site.lab().add("flood").unwrap();
     site.api.import_micro();

@@ -35,7 +35,7 @@ pub enum Property {
     Counters,
     /// The cluster converges once the faults stop.
     Converges,
-    /// No task ends in a panic, as Raft's does when it is to overwrite what is committed.
+    /// No task panics, as Raft's does instead of overwriting a committed entry.
     NoPanics,
 }
 
