@@ -21,7 +21,7 @@ const NOUN: ResourceKind<Alert> = ResourceKind::new(&[
     Column::new("State", state),
     Column::new("Severity", |alert| text(&alert.spec.severity)),
     Column::AGE,
-    Column::new("Summary", |alert| one_line(&alert.status.evaluation.summary)),
+    Column::below_row("Summary", |alert| one_line(&alert.status.evaluation.summary)),
     Column::detail("Rule", |alert| text(&alert.spec.rule)),
     Column::detail("Scope", |alert| text(&alert.spec.scope)),
     Column::detail("Labels", |alert| format_labels(&alert.spec.labels)),

@@ -43,6 +43,7 @@ fn alerts_survive_the_failure_of_the_leader() {
     assert!(quorum["annotations"]["summary"].as_str().unwrap().contains("another voter"));
     client.run(&["alert", "silence", "node-down", "--for", "1h"]);
     eventually("the silence", || client.run(&["alert", "list"]).contains("silenced"));
+    assert!(client.run(&["alert", "list"]).contains("\n  Summary: it is 1"));
 
     failing.up();
     hook.wait_for("node-down", "resolved");
