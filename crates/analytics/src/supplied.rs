@@ -46,7 +46,7 @@ pub(crate) fn samples(series: &SuppliedSeries) -> Result<Vec<Sample>> {
     Ok(samples)
 }
 
-/// Scores each sample from the samples before it.
+/// Scores each sample from the earlier samples. Scores and indexes follow the request's order.
 pub async fn detect(request: &DetectionRequest) -> Result<Detection> {
     let samples = samples(&request.series)?;
     let resolution = request.resolution.unwrap_or(0.0);
@@ -55,10 +55,12 @@ pub async fn detect(request: &DetectionRequest) -> Result<Detection> {
     }
     crate::compute(move || {
         let mut detector = Detector::new(resolution);
-        let (mut scores, mut anomalies) = (Vec::new(), Vec::new());
-        for (index, sample) in samples.into_iter().enumerate() {
+        let (mut scores, mut anomalies) = (vec![0.0; samples.len()], Vec::new());
+        let mut by_time: Vec<(usize, Sample)> = samples.into_iter().enumerate().collect();
+        by_time.sort_by_key(|(_, sample)| sample.time);
+        for (index, sample) in by_time {
             let verdict = detector.observe(sample);
-            scores.push(verdict.map_or(0.0, |verdict| verdict.score));
+            scores[index] = verdict.map_or(0.0, |verdict| verdict.score);
             let alarm = verdict.filter(|verdict| verdict.score >= THRESHOLD);
             anomalies.extend(alarm.map(|verdict| DetectedAnomaly {
                 index,

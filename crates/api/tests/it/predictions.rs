@@ -180,6 +180,18 @@ async fn a_supplied_series_gets_one_score_per_value() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_series_with_the_newest_value_first_is_scored_in_time_order() {
+    let server = Server::start().await;
+    let mut values = vec![5; 400];
+    values[20] = 50;
+    let times: Vec<u32> = (0..400).rev().map(|step| step * 300).collect();
+    let body = json!({ "series": { "values": values, "times": times } });
+    let result = server.post("/v1/anomalies/detect", body).await.expect(StatusCode::OK);
+    assert_eq!(result["anomalies"][0]["index"], 20, "{result}");
+    assert!(result["scores"][20].as_f64().unwrap() >= 0.5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unusable_series_is_rejected_at_its_field() {
     let server = Server::start().await;
     for (series, field) in [
