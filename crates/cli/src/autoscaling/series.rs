@@ -4,6 +4,7 @@ use novacron_model::autoscaling::simulation::VALUES_MAX;
 use novacron_model::monitoring::query::QueryResult;
 use novacron_model::text::excerpt;
 use novacron_model::{Seconds, Time};
+use serde_json::Value;
 
 /// Values at regular times. `None` is a gap.
 #[derive(Debug, PartialEq)]
@@ -15,16 +16,20 @@ pub struct Series {
 
 /// Headers of a first column that holds times.
 const TIME_HEADERS: [&str; 6] = ["time", "date", "minute", "second", "epoch", "unix"];
+/// The years 1982 to 2064 as spreadsheets count them, in days since 1899.
+const SERIAL_DAYS: std::ops::Range<f64> = 30_000.0..60_000.0;
 
 pub fn parse(text: &str, column: Option<&str>, step: Option<Seconds>) -> Result<Series, String> {
     if step == Some(Seconds(0)) {
         return Err("the resolution must be at least 1 s".to_owned());
     }
-    if text.trim_start().starts_with('{') {
+    if text.trim_start().starts_with('{') || text.trim_start().starts_with("[{") {
         return resample(from_json(text)?, step);
     }
     let lines = text.lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
     let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    // Excel's declaration of the separator.
+    let lines = lines.skip_while(|(_, line)| line.starts_with("sep="));
     let mut rows: Vec<_> = lines.map(|(number, line)| (number, fields(line))).collect();
     // Spreadsheets end with rows of separators only.
     while rows.last().is_some_and(|(_, row)| row.iter().all(|field| field.is_empty())) {
@@ -55,7 +60,17 @@ pub fn parse(text: &str, column: Option<&str>, step: Option<Seconds>) -> Result<
             value(field(position)?).map_err(|problem| format!("line {number}: {problem}"))?;
         if let Some(times) = times {
             let text = field(times)?;
-            let unreadable = || format!("line {number}: \"{}\" is not a time", excerpt(text));
+            let unreadable = || {
+                let text = excerpt(text);
+                format!("line {number}: \"{text}\" is not a time such as 2026-01-31 12:00:00")
+            };
+            if is_serial_date(text) && first.get(times).is_some_and(|it| is_day_number(it)) {
+                return Err(format!(
+                    "line {number}: \"{}\" looks like a spreadsheet's day number; \
+                     export times as 2026-01-31 12:00:00",
+                    excerpt(text)
+                ));
+            }
             samples.push((time(text).ok_or_else(unreadable)?, load));
         } else {
             values.push(load);
@@ -80,12 +95,37 @@ fn time_column(header: &[&str], row: &[&str]) -> Option<usize> {
 }
 
 fn from_json(text: &str) -> Result<Vec<(Time, Option<f64>)>, String> {
+    let json: Value = serde_json::from_str(text).unwrap_or_default();
+    // The Prometheus API wraps the list of series that `promtool query range -o json` prints.
+    if let Some(matrix) = json.as_array().or_else(|| json["data"]["result"].as_array()) {
+        return from_prometheus(matrix);
+    }
     let result: QueryResult = serde_json::from_str(text)
         .map_err(|error| format!("it is not the JSON output of a metrics query: {error}"))?;
     let [series] = &result.series[..] else {
         return Err(format!("it has {} series; sum them into one", result.series.len()));
     };
     Ok(series.points.iter().map(|it| (it.time, it.value.is_finite().then_some(it.value))).collect())
+}
+
+fn from_prometheus(matrix: &[Value]) -> Result<Vec<(Time, Option<f64>)>, String> {
+    let [series] = matrix else {
+        return Err(format!("it has {} series; sum them into one", matrix.len()));
+    };
+    let sample = |pair: &Value| Some((time(&pair[0].to_string())?, value(pair[1].as_str()?).ok()?));
+    let pairs = series["values"].as_array();
+    let samples: Option<Vec<_>> = pairs.and_then(|pairs| pairs.iter().map(sample).collect());
+    samples.ok_or_else(|| "it is not the result of a range query".to_owned())
+}
+
+/// Whether a field is a day number with a time of day. Seconds have at most three decimals.
+fn is_serial_date(field: &str) -> bool {
+    field.split_once('.').is_some_and(|(_, decimals)| decimals.trim_end_matches('0').len() > 3)
+        && is_day_number(field)
+}
+
+fn is_day_number(field: &str) -> bool {
+    field.parse::<f64>().is_ok_and(|days| SERIAL_DAYS.contains(&days))
 }
 
 fn fields(line: &str) -> Vec<&str> {
@@ -119,6 +159,10 @@ fn time(field: &str) -> Option<Time> {
         Ok(seconds @ 0..100_000_000_000) => Some(Time(seconds * 1000)),
         Ok(millis @ 0..100_000_000_000_000) => Some(Time(millis)),
         Err(_) if field.contains('-') => Time::parse_past(field, Time(0)).ok(),
+        // Only a date that starts with the year is unambiguous.
+        Err(_) if field.find('/') == Some(4) => {
+            Time::parse_past(&field.replace('/', "-"), Time(0)).ok()
+        }
         _ => None,
     }
 }
@@ -136,9 +180,13 @@ fn resample(
     gaps.retain(|gap| *gap > 0);
     gaps.sort_unstable();
     let median = gaps.get(gaps.len() / 2).map_or(60, |gap| ((gap + 500) / 1000).max(1));
+    // At the file's own step, a sample that is slightly early still belongs to its own slot.
+    let tolerance = if step.is_none() { median * 500 } else { 0 };
     let step = step.unwrap_or(Seconds(median));
     let width = step.0.saturating_mul(1000);
-    let slot = |time: &Time| usize::try_from(time.since(*start) / width).unwrap_or(usize::MAX);
+    let slot = |time: &Time| {
+        usize::try_from((time.since(*start) + tolerance) / width).unwrap_or(usize::MAX)
+    };
     if slot(end) >= VALUES_MAX {
         return Err(format!(
             "the series has more than {VALUES_MAX} steps; use a larger --resolution"
@@ -171,6 +219,31 @@ mod tests {
         assert_eq!(coarse.values, [Some(2.0), Some(8.0)]);
         let swapped = parse("value,timestamp\n1,0\n2,300\n,\n", None, None).unwrap();
         assert_eq!((swapped.step, swapped.values), (Seconds(300), vec![Some(1.0), Some(2.0)]));
+    }
+
+    #[test]
+    fn samples_with_jitter_keep_their_own_steps() {
+        let series = parse("1 1\n60 2\n120 3\n181 4\n241 5\n", None, None).unwrap();
+        assert_eq!(series.values, [1.0, 2.0, 3.0, 4.0, 5.0].map(Some));
+    }
+
+    #[test]
+    fn exports_of_prometheus_and_spreadsheets_are_read() {
+        let matrix = r#"[{"metric":{},"values":[[0.5,"1"],[60.5,"NaN"],[120.5,"3"]]}]"#;
+        let response = format!(r#"{{"status":"success","data":{{"result":{matrix}}}}}"#);
+        let sheet = "sep=;\ntime;load\n1970/01/01 00:00:00;1\n1970/01/01 00:01:00;\n\
+                     1970/01/01 00:02:00;3\n";
+        for text in [matrix, response.as_str(), sheet] {
+            let series = parse(text, None, None).unwrap();
+            assert_eq!(series.step, Seconds(60), "{text}");
+            assert_eq!(series.values, [Some(1.0), None, Some(3.0)], "{text}");
+        }
+    }
+
+    #[test]
+    fn day_numbers_are_not_taken_for_seconds() {
+        let problem = parse("time,load\n46083,1\n46083.0034722,2\n", None, None).unwrap_err();
+        assert!(problem.contains("line 3") && problem.contains("day number"), "{problem}");
     }
 
     #[test]
