@@ -22,7 +22,7 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use super::built_in::{OWNER, new_meta};
-use super::{Finding, silence, validate};
+use super::{Finding, silence, template, validate};
 use crate::admission::{
     Admitted, ProjectRef, Request, Resource, require_unchanged, require_unchanged_record,
 };
@@ -183,10 +183,12 @@ fn wanted_alerts(rule: &Object<AlertRule>, findings: &[Finding]) -> BTreeMap<Ide
 
 pub(super) fn spec_of(rule: &Object<AlertRule>, finding: &Finding) -> AlertSpec {
     let own = finding.labels.iter().filter(|(name, _)| validate::is_label_name(name));
+    let own = own.take(LABELS_MAX).map(|(name, value)| (name, value.clone()));
+    let added = rule.spec.labels.iter();
+    let added = added.map(|(name, value)| (name, template::render_label(value, &finding.labels)));
     let mut labels: BTreeMap<String, String> = own
-        .take(LABELS_MAX)
-        .chain(&rule.spec.labels)
-        .map(|(name, value)| (name.clone(), truncate_line(value, validate::LABEL_BYTES_MAX)))
+        .chain(added)
+        .map(|(name, value)| (name.clone(), truncate_line(&value, validate::LABEL_BYTES_MAX)))
         .collect();
     labels.insert(NAME_LABEL.to_owned(), rule.name().to_owned());
     labels.insert(SEVERITY_LABEL.to_owned(), rule.spec.severity.as_str().to_owned());

@@ -76,6 +76,7 @@ fn check(spec: &AlertRuleSpec) -> Result<()> {
     validate::line("spec.summary", &spec.summary, validate::TEXT_BYTES_MAX)?;
     template::check("spec.summary", &spec.summary)?;
     validate::labels("spec.labels", &spec.labels)?;
+    spec.labels.iter().try_for_each(|(name, value)| template::check_label(name, value))?;
     let reserved = [NAME_LABEL, SEVERITY_LABEL, "project"];
     match reserved.into_iter().find(|name| spec.labels.contains_key(*name)) {
         None => Ok(()),

@@ -1,4 +1,4 @@
-//! Summary templates: text with `{{ $labels.NAME }}` and `{{ $value }}`.
+//! Templates of summaries and labels: text with `{{ $labels.NAME }}` and `{{ $value }}`.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +42,21 @@ pub(super) fn check(field: &str, template: &str) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// A label identifies its alert, so it cannot contain the changing value.
+pub(super) fn check_label(name: &str, template: &str) -> Result<()> {
+    if parse(template).iter().all(|part| matches!(part, Part::Text(_) | Part::Label(_))) {
+        return Ok(());
+    }
+    let message = format!("the label \"{name}\" has an unsupported placeholder");
+    Err(Error::invalid("spec.labels", message)
+        .hint("use {{ $labels.NAME }}; put {{ $value }} in the summary"))
+}
+
+/// Fills in the value of a rule's label.
+pub(super) fn render_label(template: &str, labels: &BTreeMap<String, String>) -> String {
+    if template.is_empty() { String::new() } else { render(template, labels, f64::NAN) }
 }
 
 /// Fills in a template. An empty template gives the labels and the value.

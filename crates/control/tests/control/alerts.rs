@@ -121,6 +121,14 @@ fn two_leaders_cannot_raise_the_same_alert() {
 }
 
 #[test]
+fn a_label_of_a_rule_can_copy_a_label_of_the_series_but_not_its_value() {
+    let mut world = world(json!({"expr": "x", "labels": {"host": "vm-{{ $labels.vm }}"}}));
+    step(&mut world, 0, &["a"]);
+    assert_eq!(world.list::<Alert>()[0].spec.labels["host"], "vm-a");
+    assert!(world.set::<AlertRule>("busy", &json!({"labels": {"host": "{{ $value }}"}})).is_err());
+}
+
+#[test]
 fn a_rule_reports_series_that_share_one_alert() {
     let mut world = world(json!({"expr": "x"}));
     step(&mut world, 0, &["a", "a"]);
