@@ -45,6 +45,7 @@ pub fn routes() -> Router<Arc<Api>> {
         .route("/api/v1/label/{name}/values", get(label_values))
         .route("/api/v1/metadata", get(async |form: Form| metadata(&form)))
         .route("/api/v1/query_exemplars", get(async || exemplars()).post(async || exemplars()))
+        .route("/api/v1/rules", get(async || rules()))
         .route("/api/v1/status/buildinfo", get(async || build_info()))
 }
 
@@ -174,9 +175,11 @@ async fn label_values(form: Form) -> Reply {
 
 fn metadata(form: &Form) -> Response {
     let scrape = form.call.api.config.metrics.last_scrape();
+    // Unlike the other routes, this one spells "no limit" as a negative number.
+    let limit = form.text("limit").and_then(|text| text.parse().ok()).unwrap_or(usize::MAX);
     let mut all = Map::new();
     for (name, family) in &scrape.families {
-        if form.text("metric").is_none_or(|wanted| wanted == *name) {
+        if all.len() < limit && form.text("metric").is_none_or(|wanted| wanted == *name) {
             let entry =
                 json!({ "type": family.metric_type.name(), "help": family.help, "unit": "" });
             all.insert((*name).to_owned(), json!([entry]));
@@ -188,6 +191,11 @@ fn metadata(form: &Form) -> Response {
 /// No series has exemplars.
 fn exemplars() -> Response {
     success(&json!([]), &[])
+}
+
+/// Grafana asks for recording rules whenever it opens the data source, and there are none.
+fn rules() -> Response {
+    success(&json!({ "groups": [] }), &[])
 }
 
 fn build_info() -> Response {

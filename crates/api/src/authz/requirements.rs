@@ -112,6 +112,7 @@ const EXTRA_CHECKS: &[ExtraCheck] = &[
     ("POST /api/v1/query_exemplars", "-", Authenticated, ""),
     ("GET /api/v1/label/{name}/values", "-", Authenticated, ""),
     ("GET /api/v1/metadata", "-", Authenticated, ""),
+    ("GET /api/v1/rules", "-", Authenticated, ""),
     ("GET /api/v1/status/buildinfo", "-", Authenticated, ""),
     ("GET /v1/watch", "-", Authenticated, ""),
     ("GET /v1/system", "system", Authenticated, ""),

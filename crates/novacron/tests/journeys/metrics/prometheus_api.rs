@@ -35,6 +35,8 @@ fn promtool_and_the_requests_of_grafana_work_unchanged() {
     assert_eq!(api("query", &["query=1+1", "time=4"])["data"]["result"], json!([4.0, "2"]));
     assert!(api("status/buildinfo", &[])["data"]["version"].is_string());
     assert_eq!(api("metadata", &[])["data"]["novacron_vm_cpus"][0]["type"], "gauge");
+    assert_eq!(api("metadata", &["limit=2"])["data"].as_object().unwrap().len(), 2);
+    assert_eq!(api("rules", &[])["data"], json!({ "groups": [] }));
     let own = r#"match[]=novacron_vm_cpus{project="own"}"#;
     assert_eq!(api("label/vm/values", &[own])["data"], json!(["web"]));
     assert_eq!(api("labels", &[own])["data"], json!(["__name__", "project", "vm"]));
