@@ -38,6 +38,8 @@ pub async fn propagate(State(api): State<Arc<Api>>, mut request: Request, next: 
     let given = request.headers().get(PARENT).and_then(|it| Context::parse(it.to_str().ok()?));
     let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
     let mut span = Span::start(format_args!("{} {route}", request.method()), given).optional();
+    span.set("http.request.method", request.method());
+    span.set("http.route", route);
     let own = span.context().unwrap_or_else(Context::root);
     // A node that the request is forwarded to would record every read if it were sampled.
     let is_read = request.method().is_safe();

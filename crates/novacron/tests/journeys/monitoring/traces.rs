@@ -71,5 +71,8 @@ fn a_trace_reaches_from_the_request_to_qmp_on_a_worker() {
     let roots: Vec<_> = spans.iter().filter(|it| !ids.contains(&it.parent_span_id[..])).collect();
     assert_eq!(roots.len(), 1, "{roots:?}");
     assert_eq!(roots[0].parent_span_id, PARENT.to_be_bytes());
+    for key in ["http.request.method", "http.route", "http.response.status_code"] {
+        assert!(roots[0].attributes.iter().any(|attribute| attribute.key == key), "{key}");
+    }
     assert!(spans.iter().all(|span| span.start_time_unix_nano <= span.end_time_unix_nano));
 }
