@@ -180,6 +180,15 @@ impl PolicyArgs {
         spec
     }
 
+    /// The spec of a new policy, whose selector has no label to drop.
+    fn new_spec(&self) -> Result<Value> {
+        if let Some((key, _)) = self.selector.iter().find(|(_, value)| value.is_none()) {
+            let message = format!("--label {key}- drops a label, but a new policy has none");
+            return Err(Failure::usage(message).hint("write --label KEY=VALUE"));
+        }
+        Ok(self.spec())
+    }
+
     /// The merge patch that also resets the settings in `unset`.
     fn patch(&self, unset: &[String]) -> Result<Value> {
         let mut patch = self.spec();
@@ -199,7 +208,7 @@ pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
     let no_labels = LabelArgs::default();
     match command {
         PolicyCommand::Create(args) => {
-            let (spec, wait) = (args.spec(), WaitArgs::default());
+            let (spec, wait) = (args.new_spec()?, WaitArgs::default());
             standard::create(session, &NOUN, &args.policy, &no_labels, &spec, &wait).await
         }
         PolicyCommand::List(args) => list::list(session, &NOUN, &args).await,
@@ -231,5 +240,12 @@ mod tests {
         let failure = args.patch(&["hot-capacity".to_owned()]).unwrap_err();
         assert_eq!(failure.message, "hot-capacity is both set and reset");
         assert_eq!(args.patch(&["pins".to_owned()]).unwrap().get("pins"), Some(&Value::Null));
+    }
+
+    #[test]
+    fn a_new_policy_cannot_drop_a_label() {
+        let args = SetCommand::parse_from(["create", "auto", "--label", "a-"]).args;
+        assert!(args.new_spec().unwrap_err().message.contains("a new policy has none"));
+        assert_eq!(args.patch(&[]).unwrap()["selector"], json!({"a": null}));
     }
 }
