@@ -4,10 +4,15 @@
 mod hardware;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use crate::definition::is_windows;
 use crate::xml::Element;
 use crate::{Definition, Error, Firmware, Options, Result, printable};
+
+/// The versions of Windows among the values of `CIM_OperatingSystem.OSType`.
+const CIM_WINDOWS: [RangeInclusive<u16>; 8] =
+    [15..=19, 58..=58, 63..=63, 67..=67, 69..=77, 103..=103, 105..=105, 111..=121];
 
 /// The parts of the envelope that the items of one VM refer to.
 struct Package<'a> {
@@ -38,8 +43,7 @@ pub fn read(envelope: &Element, options: &Options, vm: &mut Definition) -> Resul
     let annotation = section(system, "AnnotationSection").and_then(|it| it.text_of("Annotation"));
     annotation.unwrap_or_default().clone_into(&mut vm.notes);
     if let Some(os) = section(system, "OperatingSystemSection") {
-        let names = os.children.iter().filter(|it| it.name != "Info").map(Element::text);
-        vm.windows = names.chain(os.attribute("osType")).any(is_windows);
+        vm.windows = describes_windows(os);
     }
     let hardware = section(system, "VirtualHardwareSection");
     let hardware = hardware.ok_or_else(|| Error::new("the VM has no VirtualHardwareSection"))?;
@@ -56,6 +60,15 @@ pub fn read(envelope: &Element, options: &Options, vm: &mut Definition) -> Resul
 fn section<'a>(system: &'a Element, name: &str) -> Option<&'a Element> {
     let is_typed = |it: &&Element| it.attribute("type").is_some_and(|kind| kind.contains(name));
     system.child(name).or_else(|| system.named("Section").find(is_typed))
+}
+
+/// A producer's own OS type is more reliable than the CIM id, which templates often leave unchanged.
+fn describes_windows(os: &Element) -> bool {
+    let own_type = os.attribute("osType").or_else(|| os.text_of("OSType"));
+    let id = os.attribute("id").and_then(|id| id.parse::<u16>().ok());
+    let by_id = id.is_some_and(|id| CIM_WINDOWS.iter().any(|ids| ids.contains(&id)));
+    let names = os.children.iter().filter(|it| it.name != "Info").map(Element::text);
+    names.chain(own_type).any(is_windows) || (by_id && own_type.is_none())
 }
 
 fn name_of(system: &Element) -> &str {
@@ -118,7 +131,7 @@ fn vmware_settings(hardware: &Element, vm: &mut Definition) {
     vm.dropped_names("other settings", used.filter_map(|(key, _)| key.split('.').next()));
 }
 
-/// `VirtualBox` states the firmware and the MAC addresses only in its own section.
+/// `VirtualBox` states the firmware, the boot order and the MAC addresses only in its own section.
 fn virtualbox_settings(system: &Element, vm: &mut Definition) {
     let Some(hardware) = system.child("Machine").and_then(|it| it.child("Hardware")) else {
         return;
@@ -128,11 +141,28 @@ fn virtualbox_settings(system: &Element, vm: &mut Definition) {
         vm.firmware = Firmware::Uefi;
     }
     vm.tpm |= hardware.attribute_of("TrustedPlatformModule", "type").is_some_and(|it| it != "None");
+    if vm.boot.is_empty() {
+        virtualbox_boot_order(hardware, vm);
+    }
     let adapters = hardware.descendants("Adapter");
     let enabled = adapters.iter().filter(|it| it.attribute("enabled") == Some("true"));
     let mut macs = enabled.map(|it| it.attribute("MACAddress"));
     for nic in std::mem::take(&mut vm.nics) {
         let mac = nic.mac.as_deref().or(macs.next().flatten());
         vm.add_nic(&nic.slot, &nic.adapter, mac, nic.network.as_deref());
+    }
+}
+
+/// `VirtualBox` orders kinds of devices, not single drives.
+fn virtualbox_boot_order(hardware: &Element, vm: &mut Definition) {
+    let mut entries = hardware.descendants("Order");
+    entries.sort_by_key(|it| it.attribute("position").and_then(|text| text.parse::<u32>().ok()));
+    for kind in entries.into_iter().filter_map(|it| it.attribute("device")) {
+        match kind {
+            "HardDisk" => vm.boot.extend(vm.disks.iter().map(|disk| disk.slot.clone())),
+            "DVD" => vm.boot.extend(vm.cdroms.iter().map(|drive| drive.slot.clone())),
+            "None" => {}
+            other => vm.boot.push(printable(other)),
+        }
     }
 }

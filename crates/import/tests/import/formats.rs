@@ -246,3 +246,28 @@ fn the_uuid_of_a_vmx_is_reported_as_dropped() {
     let vm = definition(&format!("{VMX}uuid.bios = \"56 4d\""));
     assert!(mentions(&vm, "uuid.bios", "new UUID"));
 }
+
+#[test]
+fn an_ovf_descriptor_keeps_virtualboxs_boot_order() {
+    let end = "<o:Item><r:ResourceType>15</r:ResourceType></o:Item></o:VirtualHardwareSection>
+        <Machine><Hardware><Boot><Order position='3' device='HardDisk'/>
+        <Order position='1' device='Network'/><Order position='2' device='DVD'/>
+        <Order position='4' device='None'/></Boot></Hardware></Machine>";
+    let vm = definition(&OVF.replace("</o:VirtualHardwareSection>", end));
+    assert_eq!(vm.boot, ["cdrom0", "root", "disk1"]);
+    assert!(mentions(&vm, "boot order", "Network") && !mentions(&vm, "boot order", "None"));
+}
+
+#[test]
+fn a_cim_id_identifies_windows_unless_the_producer_names_another_system() {
+    for (attributes, expected) in [
+        ("id='103'", true),
+        ("id='74'", true),
+        ("id='101'", false),
+        ("id='103' osType='ubuntu64Guest'", false),
+    ] {
+        let section = format!("<OperatingSystemSection {attributes}/><o:ProductSection>");
+        let vm = definition(&OVF.replace("<o:ProductSection>", &section));
+        assert_eq!(vm.windows, expected, "{attributes}");
+    }
+}
