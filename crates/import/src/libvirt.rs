@@ -93,6 +93,9 @@ fn processors(domain: &Element, vm: &mut Definition) -> Result<()> {
     let count = |name| cpu.attribute_of("topology", name).and_then(|it| it.parse::<u32>().ok());
     let per_socket = count("cores").unwrap_or(1).saturating_mul(count("threads").unwrap_or(1));
     vm.set_topology(count("sockets").unwrap_or(1), per_socket);
+    if let Some(threads) = count("threads").filter(|threads| *threads > 1) {
+        vm.dropped("CPU threads", format!("{threads} threads per core"));
+    }
     let parts = cpu.children.iter().map(|child| child.name.as_str());
     vm.dropped_names(
         "cpu options",
@@ -125,6 +128,8 @@ fn firmware(os: &Element, vm: &mut Definition) {
     if os.text_of("kernel").is_some() || os.text_of("type").is_some_and(|kind| kind != "hvm") {
         vm.dropped("kernel", "direct kernel boot; the disk must have a boot loader");
     }
+    let options = ["acpi", "bios", "bootmenu", "smbios"];
+    vm.dropped_names("os options", options.into_iter().filter(|name| os.child(name).is_some()));
     if !os.attribute_of("type", "machine").is_some_and(|machine| machine.contains("q35")) {
         vm.changed("machine", "i440fx → q35; NICs may get new names in the guest");
     }

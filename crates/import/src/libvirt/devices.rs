@@ -29,8 +29,19 @@ pub fn read(devices: &Element, vm: &mut Definition) -> Result<Vec<String>> {
         let order = device.attribute_of("boot", "order").and_then(|it| it.parse::<u32>().ok());
         boot.extend(order.map(|order| (order, slot)));
     }
+    sort_disks(vm);
     boot.sort();
     Ok(boot.into_iter().map(|(_, slot)| slot).collect())
+}
+
+/// libvirt orders the disks of a bus by their targets, and boots from the first one.
+fn sort_disks(vm: &mut Definition) {
+    // The prefixes `vd`, `sd`, `hd` and `xvd` differ in their first letter.
+    let prefixes: Vec<_> = vm.disks.iter().map(|disk| disk.slot.chars().next()).collect();
+    vm.disks.sort_by_cached_key(|disk| {
+        let group = prefixes.iter().position(|prefix| *prefix == disk.slot.chars().next());
+        (group, disk.slot.len(), disk.slot.clone())
+    });
 }
 
 fn drive(slot: &str, disk: &Element, devices: &Element, vm: &mut Definition) -> Result<()> {
@@ -58,7 +69,17 @@ fn drive(slot: &str, disk: &Element, devices: &Element, vm: &mut Definition) -> 
                     "it has a backing chain; flatten it with `qemu-img convert` first",
                 );
             }
-            let options = ["readonly", "shareable", "serial", "wwn", "iotune", "encryption"];
+            let options = [
+                "readonly",
+                "shareable",
+                "serial",
+                "wwn",
+                "iotune",
+                "encryption",
+                "blockio",
+                "geometry",
+                "transient",
+            ];
             let used = options.into_iter().filter(|name| disk.child(name).is_some());
             vm.dropped_names(&format!("{slot} options"), used);
         }
@@ -92,7 +113,8 @@ fn nic(slot: &str, interface: &Element, vm: &mut Definition) {
     if interface.attribute_of("link", "state") == Some("down") {
         vm.changed(slot, "disconnected → connected");
     }
-    let options = ["bandwidth", "filterref", "mtu", "virtualport", "portForward"];
+    let options =
+        ["bandwidth", "filterref", "mtu", "virtualport", "portForward", "script", "ip", "route"];
     let used = options.into_iter().filter(|name| interface.child(name).is_some());
     vm.dropped_names(&format!("{slot} options"), used);
 }

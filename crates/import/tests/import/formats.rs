@@ -271,3 +271,24 @@ fn a_cim_id_identifies_windows_unless_the_producer_names_another_system() {
         assert_eq!(vm.windows, expected, "{attributes}");
     }
 }
+
+#[test]
+fn libvirt_disks_are_ordered_by_target_and_the_first_one_boots() {
+    let disks = ["vdaa", "vdb", "sda", "vda"]
+        .map(|name| format!("<disk><source file='/{name}'/><target dev='{name}'/></disk>"));
+    let vm = definition(&format!(
+        "<domain><memory>1024</memory><os><boot dev='hd'/></os><devices>{}</devices></domain>",
+        disks.concat()
+    ));
+    let slots: Vec<_> = vm.disks.iter().map(|disk| disk.slot.as_str()).collect();
+    assert_eq!(slots, ["vda", "vdb", "vdaa", "sda"]);
+    assert_eq!(vm.disks[0].name, "root");
+}
+
+#[test]
+fn libvirt_sector_sizes_acpi_tables_and_threads_are_reported_as_dropped() {
+    let text = LIBVIRT.replace("</os>", "<acpi/></os><cpu><topology threads='2'/></cpu>");
+    let vm = definition(&text.replace("<boot order='1'/>", "<blockio/>"));
+    assert!(mentions(&vm, "os options", "acpi") && mentions(&vm, "sda options", "blockio"));
+    assert!(mentions(&vm, "CPU threads", "2 threads"));
+}
