@@ -23,6 +23,26 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
     Ok(normalize(&text))
 }
 
+/// Decodes a file by its byte order mark, as UTF-8 if it is valid, or else in the encoding that it
+/// declares with `encoding="NAME"`, as XML, `.vmx` and VMDK files do. The default is Windows-1252.
+pub fn decode_declared(bytes: &[u8]) -> String {
+    let encoding = match std::str::from_utf8(bytes) {
+        Ok(_) => encoding_rs::UTF_8,
+        Err(_) => declared_encoding(bytes).unwrap_or(encoding_rs::WINDOWS_1252),
+    };
+    encoding.decode(bytes).0.into_owned()
+}
+
+fn declared_encoding(bytes: &[u8]) -> Option<&'static encoding_rs::Encoding> {
+    let text = String::from_utf8_lossy(bytes);
+    text.split("encoding").skip(1).find_map(|rest| {
+        let label = rest.trim_start().strip_prefix('=')?.split(['"', '\'']).nth(1)?;
+        // VMware calls the Korean code page `windows-949-2000`.
+        let label = label.trim_end_matches("-2000");
+        encoding_rs::Encoding::for_label(label.as_bytes()).filter(|it| it.is_ascii_compatible())
+    })
+}
+
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextError> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let units: Vec<u16> = pairs.iter().copied().map(unit).collect();

@@ -23,7 +23,18 @@ async function readText(blob: Blob): Promise<string> {
   try {
     return new TextDecoder(bytes[0] === 0xff ? 'utf-16le' : bytes[0] === 0xfe ? 'utf-16be' : 'utf-8', { fatal: true }).decode(bytes).replace(/\0+$/, '')
   } catch {
-    return new TextDecoder('windows-1252').decode(bytes)
+    return decodeDeclared(bytes)
+  }
+}
+
+/** VMware on Windows writes the system's code page, and names it in the file. */
+function decodeDeclared(bytes: Uint8Array): string {
+  const western = new TextDecoder('windows-1252').decode(bytes)
+  const label = /encoding\s*=\s*["']((?!utf-16)[\w-]+?)(?:-2000)?["']/i.exec(western)?.[1]
+  try {
+    return label ? new TextDecoder(label).decode(bytes) : western
+  } catch {
+    return western
   }
 }
 
@@ -65,7 +76,7 @@ export function matchingName(files: File[], wanted: string | null | undefined): 
 
 /** The file to upload for a disk. A VMDK descriptor is packed together with its extents. */
 export async function withExtents(disk: File, files: File[]): Promise<File> {
-  const text = /\.vmdk$/i.test(disk.name) && disk.size <= TEXT_BYTES_MAX ? await disk.text() : ''
+  const text = /\.vmdk$/i.test(disk.name) && disk.size <= TEXT_BYTES_MAX ? await readText(disk) : ''
   if (text.startsWith('KDMV')) return disk
   const extents = [...text.matchAll(/^(?:RW|RDONLY)\s+\d+\s+\w+\s+"([^"]+)"/gm)].map(([, name = '']) => {
     const extent = files.find((file) => file.name === name)

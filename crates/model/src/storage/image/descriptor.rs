@@ -3,6 +3,7 @@
 //! descriptor's own directory.
 
 use crate::error::{Error, Result};
+use crate::text::decode_declared;
 
 /// The maximum size of a descriptor in bytes.
 pub const BYTES_MAX: u64 = 4 << 20;
@@ -51,8 +52,11 @@ pub fn is_ovf(head: &[u8]) -> bool {
 
 /// The text of a descriptor, without a byte order mark and the zeros that pad it to a sector.
 pub fn text_of(bytes: &[u8]) -> String {
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    String::from_utf8_lossy(bytes.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned()
+    let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    let end = bytes.iter().position(|byte| *byte == 0 && !is_utf16).unwrap_or(bytes.len());
+    let mut text = decode_declared(&bytes[..end]);
+    text.truncate(text.find('\0').unwrap_or(text.len()));
+    text
 }
 
 /// The distinct files that a descriptor references; none if `content` is not a descriptor.
@@ -188,5 +192,14 @@ mod tests {
         let ovf = "<?xml version='1.0'?><ovf:Envelope><ovf:References><File ovf:href='b&amp;c'/>\
                    <File ovf:href=\"a.vmdk\"/></ovf:References><a href='http://x/y'/>";
         assert_eq!(referenced_files(ovf.as_bytes()).unwrap(), ["a.vmdk", "b&c"]);
+    }
+
+    #[test]
+    fn a_descriptor_is_read_in_its_own_encoding() {
+        let vmdk = b"version=1\nencoding=\"Shift_JIS\"\nRW 8 FLAT \"\x95\x5c.vmdk\" 0\n";
+        assert_eq!(referenced_files(vmdk).unwrap(), ["表.vmdk"]);
+        let ovf = "\u{feff}<Envelope><References><File href='é'/></References></Envelope>\0";
+        let utf16: Vec<u8> = ovf.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(referenced_files(&utf16).unwrap(), ["é"]);
     }
 }

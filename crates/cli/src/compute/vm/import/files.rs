@@ -90,10 +90,9 @@ fn read_text(reader: impl Read) -> io::Result<String> {
     decode(&bytes).ok_or_else(|| io::Error::other("the definition is not text"))
 }
 
-/// VMware on Windows writes a single-byte encoding, which is read as Latin-1.
+/// VMware on Windows writes the system's code page.
 fn decode(bytes: &[u8]) -> Option<String> {
-    let latin = || bytes.iter().copied().map(char::from).collect();
-    let text: String = text::decode(bytes).unwrap_or_else(|_| latin());
+    let text: String = text::decode(bytes).unwrap_or_else(|_| text::decode_declared(bytes));
     let text = text.trim_end_matches('\0');
     (!text.contains('\0')).then(|| text.to_owned())
 }
@@ -224,5 +223,12 @@ mod tests {
         assert_eq!(locate(std::slice::from_ref(&lvm), directory.path(), &[]).unwrap().len(), 1);
         let failure = locate(&[lvm, file], directory.path(), &[]).unwrap_err();
         assert!(failure.message.contains("both match"), "{}", failure.message);
+    }
+
+    #[test]
+    fn a_vmx_is_read_in_the_encoding_that_it_declares() {
+        let text = decode(b".encoding = \"Shift_JIS\"\n\x83\x7c\x95\x5c").unwrap();
+        assert!(text.ends_with("ポ表"), "{text}");
+        assert_eq!(decode(b"B\xfcro \x80").unwrap(), "Büro €");
     }
 }
