@@ -286,10 +286,13 @@ fn href<'a>(package: &Package<'a>, id: &str) -> Option<&'a str> {
     package.files.iter().find(|file| file.attribute("id") == Some(id))?.attribute("href")
 }
 
-/// Rejects a URL, and a path into another directory.
+/// Rejects a URL, and a path that leaves the descriptor's directory or enters a hidden one.
 fn inside_package(href: &str) -> Result<&str> {
     let name = href.strip_prefix("./").unwrap_or(href);
-    if name.contains(['/', '\\']) || name.contains(char::is_control) || name == ".." {
+    let mut parts = name.rsplit('/');
+    let is_inside = !matches!(parts.next(), Some("" | "." | ".."))
+        && parts.all(|directory| !directory.is_empty() && !directory.starts_with('.'));
+    if !is_inside || name.contains('\\') || name.contains(char::is_control) {
         let name = printable(name);
         return Err(Error::new(format!(
             "the descriptor names \"{name}\", which is outside its directory"

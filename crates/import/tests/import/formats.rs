@@ -292,3 +292,9 @@ fn libvirt_sector_sizes_acpi_tables_and_threads_are_reported_as_dropped() {
     assert!(mentions(&vm, "os options", "acpi") && mentions(&vm, "sda options", "blockio"));
     assert!(mentions(&vm, "CPU threads", "2 threads"));
 }
+
+#[test]
+fn an_ovf_disk_may_be_in_a_subdirectory() {
+    let vm = definition(&OVF.replace("a b.vmdk", "./disks/a.vmdk"));
+    assert_eq!(vm.disks[0].source.as_deref(), Some("disks/a.vmdk"));
+}

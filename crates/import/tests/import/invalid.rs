@@ -27,6 +27,8 @@ fn errors_name_the_problem() {
         (&format!("bios: uefi\n{PROXMOX}"), "bios must be seabios or ovmf"),
         (&OVF.replace("a b.vmdk", "../a.vmdk"), "outside its directory"),
         (&OVF.replace("a b.vmdk", "/srv/a.vmdk"), "outside its directory"),
+        (&OVF.replace("a b.vmdk", "disks/../../a.vmdk"), "outside its directory"),
+        (&OVF.replace("a b.vmdk", "https://example.org/a.vmdk"), "outside its directory"),
         (&OVF.replace("disk/os", "disk/none"), "names no disk"),
     ] {
         assert!(problem(text).contains(expected), "{expected}: {}", problem(text));

@@ -19,6 +19,8 @@ use crate::io_error;
 
 /// The subdirectory of the staging directory for the files that a downloaded descriptor references.
 const REFERENCED: &str = "referenced";
+/// Replaces the slashes in the name of a downloaded file. No valid reference contains it.
+const STORED_SLASH: &str = "\\";
 const DISK_EXTENSIONS: [&str; 11] =
     ["raw", "img", "qcow2", "qcow", "vmdk", "vhd", "vhdx", "vdi", "qed", "hds", "iso"];
 
@@ -60,23 +62,43 @@ impl FileSet {
     /// The files that [`download_referenced`] stored, if any.
     pub fn downloaded(staging: &Path) -> Self {
         let entries = std::fs::read_dir(staging.join(REFERENCED)).into_iter().flatten().flatten();
-        let files = entries.map(|entry| (entry.file_name().to_string_lossy().into(), entry.path()));
+        let files = entries.map(|entry| {
+            (entry.file_name().to_string_lossy().replace(STORED_SLASH, "/"), entry.path())
+        });
         Self { files: files.collect(), directory: String::new() }
     }
 
     /// The file that a descriptor references by `name`.
     pub fn resolve(&self, name: &str) -> Result<&Path> {
-        let name = descriptor::sibling_name(name)?;
-        let find = |name: &str| self.files.get(&format!("{}{name}", self.directory));
-        // OVF names a file by a URL, in which a space is escaped.
-        let found = find(&name).or_else(|| find(&name.replace("%20", " ")));
-        found.map(PathBuf::as_path).ok_or_else(|| {
+        let name = descriptor::inner_path(name)?;
+        let mut candidates = descriptor::candidate_paths(&name).into_iter();
+        let found = candidates.find_map(|it| self.files.get(&format!("{}{it}", self.directory)));
+        let path = found.map(PathBuf::as_path).ok_or_else(|| {
             let message = format!("the file \"{name}\", which its descriptor names, is missing");
             Error::invalid("spec.source", message).hint(
                 "import the descriptor by its path or URL, or upload it together with its files",
             )
-        })
+        })?;
+        check_referenced(&name, path)?;
+        Ok(path)
     }
+}
+
+/// Rejects an empty file, and a VMDK descriptor in a subdirectory: extents are resolved next to the
+/// main file, where those of another disk may have the same names.
+fn check_referenced(name: &str, path: &Path) -> Result<()> {
+    let mut head = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(4096).read_to_end(&mut head));
+    if read.map_err(io_error::at(path, "read"))? == 0 {
+        let message = format!("the file \"{name}\", which its descriptor names, is empty");
+        return Err(Error::invalid("spec.source", message).hint("compare it with the original"));
+    }
+    if name.contains('/') && descriptor::is_vmdk(&head) {
+        let message = format!("the disk \"{name}\" has extents in a subdirectory");
+        return Err(Error::invalid("spec.source", message)
+            .hint("unpack the package, and run `novacron import` on its .ovf file"));
+    }
+    Ok(())
 }
 
 /// How well a file qualifies as the main file of its archive; lower is better.
@@ -109,7 +131,7 @@ pub fn read_descriptor(path: &Path) -> Result<Option<Vec<u8>>> {
 }
 
 /// If `source`, downloaded from `url`, is a descriptor, downloads the files that it references from
-/// the same directory of the same server. Together they may have `limit` bytes.
+/// its directory on the same server. Together they may have `limit` bytes.
 pub async fn download_referenced(
     (url, source): (&str, &Path),
     staging: &Path,
@@ -125,7 +147,7 @@ pub async fn download_referenced(
     let directory = staging.join(REFERENCED);
     std::fs::create_dir(&directory).map_err(io_error::at(&directory, "create"))?;
     while let Some(name) = names.get(done).filter(|_| done < FILES_MAX).cloned() {
-        let path = directory.join(&name);
+        let path = directory.join(name.replace('/', STORED_SLASH));
         let mut sink = Sink::create(&path, limit)?;
         let fetched = fetch::fetch(sibling_url(url, &name)?.as_str(), &mut sink, progress).await;
         fetched.map_err(FetchError::into_error).map_err(|mut error| {
@@ -133,8 +155,8 @@ pub async fn download_referenced(
             error
         })?;
         limit = Bytes(limit.0.saturating_sub(sink.finish().await?.size.0));
-        // The disk of an OVF descriptor may be a VMDK descriptor.
-        let mut more = references(&path)?;
+        // A disk next to an OVF descriptor may be a VMDK descriptor.
+        let mut more = if name.contains('/') { Vec::new() } else { references(&path)? };
         more.retain(|name| !names.contains(name));
         names.extend(more);
         done += 1;
@@ -147,6 +169,6 @@ pub async fn download_referenced(
 fn sibling_url(url: &str, name: &str) -> Result<Url> {
     let invalid = || Error::invalid("spec.source.url", "the image's URL has no path");
     let mut url = Url::parse(url).map_err(|_| invalid())?;
-    url.path_segments_mut().map_err(|()| invalid())?.pop().push(name);
+    url.path_segments_mut().map_err(|()| invalid())?.pop().extend(name.split('/'));
     Ok(url)
 }

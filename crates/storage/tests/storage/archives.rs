@@ -211,3 +211,14 @@ async fn the_disks_of_a_plain_ova_are_checked_and_converted_in_place() {
     stream[2048..2048 + parent.len()].copy_from_slice(parent);
     assert_refused(&crate::tool::fixture().await, ova(&stream), "names a parent disk").await;
 }
+
+#[tokio::test]
+async fn the_disks_of_an_ova_may_be_in_a_subdirectory() {
+    let fixture = fixture().await;
+    let ovf = OVF.replace("My VM.vmdk.gz", "disks/%C3%BC.vmdk");
+    let ova = |disk: &[u8]| tar(&[("vm.ovf", FILE, ovf.as_bytes()), ("disks/ü.vmdk", FILE, disk)]);
+    assert_refused(&fixture, ova(b""), "which its descriptor names, is empty").await;
+    assert_refused(&fixture, ova(b"version=1\nRW 1 ZERO\n"), "extents in a subdirectory").await;
+    let stream = made(fixture.dir.path(), "vmdk", "subformat=streamOptimized");
+    assert!(content(&fixture, &import(&fixture, ova(&stream)).await) == disk());
+}

@@ -221,7 +221,7 @@ fn uploads(
         return Ok(if plan.disks.is_empty() { Vec::new() } else { vec![whole] });
     }
     let directory = mapping.disk_dir.as_deref().or(source.parent()).unwrap_or(Path::new(""));
-    let found = files::locate(&plan.disks, directory, &mapping.disks)?;
+    let found = files::locate(plan.format, &plan.disks, directory, &mapping.disks)?;
     let upload = |(position, file): (usize, PathBuf)| {
         let image = format!("{image}-{}", plan.disks[position].name);
         Upload { source: Source::File(file), image, disk: Some(position) }

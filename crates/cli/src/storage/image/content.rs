@@ -44,9 +44,10 @@ impl Content {
             let (length, mut more) = inspect(&sibling).await.map_err(|failure| {
                 failure.hint(format!("{} names this file; copy it there", path.display()))
             })?;
-            check_inside_directory(&sibling)?;
+            check_inside_directory(path, &name)?;
             content.append(&name, &sibling, length)?;
-            more.retain(|name| !names.contains(name));
+            // The node refuses a descriptor in a subdirectory.
+            more.retain(|other| !name.contains('/') && !names.contains(other));
             names.extend(more);
             done += 1;
         }
@@ -141,8 +142,10 @@ async fn inspect(path: &Path) -> Result<(u64, Vec<String>)> {
 }
 
 /// A descriptor may have come in an archive, together with a link to any file of the user.
-fn check_inside_directory(path: &Path) -> Result<()> {
-    if path.canonicalize()?.parent() == Some(path.with_file_name(".").canonicalize()?.as_path()) {
+fn check_inside_directory(main: &Path, name: &str) -> Result<()> {
+    let path = main.with_file_name(name);
+    let expected = main.with_file_name(".").canonicalize()?.join(name);
+    if path.canonicalize()?.parent() == expected.parent() {
         return Ok(());
     }
     Err(Failure::usage(format!("{} is a link to a file outside its directory", path.display()))
@@ -197,6 +200,16 @@ mod tests {
         let path = dir.path().join("a.vmdk");
         std::fs::write(&path, "version=1\nRW 1 FLAT \"a-flat.vmdk\" 0\n").unwrap();
         std::os::unix::fs::symlink(outside.path(), dir.path().join("a-flat.vmdk")).unwrap();
+        assert!(Content::open(&path).await.unwrap_err().message.contains("outside its directory"));
+    }
+
+    #[tokio::test]
+    async fn a_subdirectory_that_is_a_link_is_not_uploaded() {
+        let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let path = dir.path().join("a.ovf");
+        std::fs::write(&path, "<Envelope><References><File href='d/a'/></References>").unwrap();
+        std::fs::write(outside.path().join("a"), "x").unwrap();
+        std::os::unix::fs::symlink(outside.path(), dir.path().join("d")).unwrap();
         assert!(Content::open(&path).await.unwrap_err().message.contains("outside its directory"));
     }
 }

@@ -1,6 +1,6 @@
 //! Text files that describe a disk or VM whose data is in other files: VMDK descriptors and OVF
 //! descriptors. Clients and nodes use the same rules to find those files, which must be in the
-//! descriptor's own directory.
+//! descriptor's own directory or, for OVF, below it.
 
 use crate::error::{Error, Result};
 use crate::text::decode_declared;
@@ -128,22 +128,50 @@ fn ovf_files(text: &str) -> Result<Vec<String>> {
         let Some(quote) = rest.chars().next().filter(|c| matches!(c, '"' | '\'')) else { continue };
         let href = rest.split(quote).nth(1).unwrap_or_default();
         let href = href.replace("&apos;", "'").replace("&quot;", "\"").replace("&amp;", "&");
-        files.push(sibling_name(&href)?);
+        files.push(inner_path(&href)?);
     }
     Ok(files)
 }
 
+/// Checks that a reference names a file in or below the descriptor's directory, and returns its
+/// relative path. Hidden directories are refused, because the descriptor may be in a home directory.
+pub fn inner_path(reference: &str) -> Result<String> {
+    let path = reference.strip_prefix("./").unwrap_or(reference);
+    let is_inside = path.split('/').all(|part| sibling_name(part).is_ok())
+        && path.rsplit('/').skip(1).all(|directory| !directory.starts_with('.'));
+    if is_inside && path.len() <= 255 { Ok(path.to_owned()) } else { Err(outside_error(path)) }
+}
+
+/// The valid paths that a reference may stand for. OVF names a file by a URL, but only some
+/// producers escape it.
+pub fn candidate_paths(reference: &str) -> Vec<String> {
+    let mut parts = reference.split('%');
+    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+    for part in parts {
+        let digits = part.get(..2).filter(|it| it.bytes().all(|digit| digit.is_ascii_hexdigit()));
+        let byte = digits.and_then(|it| u8::from_str_radix(it, 16).ok());
+        bytes.push(byte.unwrap_or(b'%'));
+        bytes.extend(part.bytes().skip(if byte.is_some() { 2 } else { 0 }));
+    }
+    let decoded = String::from_utf8_lossy(&bytes).into_owned();
+    [reference, decoded.as_str()].into_iter().filter_map(|path| inner_path(path).ok()).collect()
+}
+
 /// Checks that a reference names a file in the descriptor's own directory, and returns that name.
-pub fn sibling_name(reference: &str) -> Result<String> {
+fn sibling_name(reference: &str) -> Result<String> {
     let name = reference.strip_prefix("./").unwrap_or(reference);
     let is_plain = !name.contains(['/', '\\']) && !name.contains(char::is_control);
     if is_plain && name.len() <= 255 && !matches!(name, "" | "." | "..") {
         return Ok(name.to_owned());
     }
+    Err(outside_error(name))
+}
+
+fn outside_error(name: &str) -> Error {
     let message =
         format!("the descriptor names \"{}\", which is outside its directory", printable(name));
-    Err(Error::invalid("spec.source", message)
-        .hint("put the file next to the descriptor, and name it there without a directory"))
+    Error::invalid("spec.source", message)
+        .hint("put the file next to the descriptor, and name it there without a directory")
 }
 
 /// Shortens untrusted text for an error message.
@@ -201,5 +229,15 @@ mod tests {
         let ovf = "\u{feff}<Envelope><References><File href='é'/></References></Envelope>\0";
         let utf16: Vec<u8> = ovf.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(referenced_files(&utf16).unwrap(), ["é"]);
+    }
+
+    #[test]
+    fn an_ovf_reference_stays_inside_its_package() {
+        assert_eq!(inner_path("./disks/a.vmdk").unwrap(), "disks/a.vmdk");
+        for path in ["", "/a", "a/", "a/../../b", ".hidden/a", "https://example.org/a", "a\\b"] {
+            assert!(inner_path(path).is_err(), "{path}");
+        }
+        assert_eq!(candidate_paths("%C3%BC%20100%"), ["%C3%BC%20100%", "ü 100%"]);
+        assert_eq!(candidate_paths("%2e%2e%2fa"), ["%2e%2e%2fa"]);
     }
 }

@@ -1,13 +1,15 @@
 //! Finds a VM's definition and disks among local files.
 //!
 //! A definition may come from anyone, so its paths are never followed: a disk is looked up by its
-//! file name in one directory, unless the user names its path.
+//! file name in one directory, unless the user names its path. Only an OVF package may have
+//! subdirectories.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 
-use novacron_model::compute::import::ImportDisk;
+use novacron_model::compute::import::{ImportDisk, ImportFormat};
+use novacron_model::storage::image::descriptor::candidate_paths;
 use novacron_model::text;
 
 use crate::failure::{Failure, Result};
@@ -111,6 +113,7 @@ pub fn are_default_disks(descriptor: &str, disks: &[ImportDisk]) -> bool {
 
 /// The position and the file of each disk that has content. `given` are `DISK=PATH` options.
 pub fn locate(
+    format: ImportFormat,
     disks: &[ImportDisk],
     directory: &Path,
     given: &[String],
@@ -133,7 +136,7 @@ pub fn locate(
     for (position, (disk, path)) in disks.iter().zip(paths).enumerate() {
         let path = match (path, &disk.source) {
             (Some(path), _) => path,
-            (None, Some(_)) => find(disk, directory)?,
+            (None, Some(_)) => find(format, disk, directory)?,
             (None, None) => continue,
         };
         // Volumes on different storages may have the same name.
@@ -150,20 +153,21 @@ pub fn locate(
     Ok(found)
 }
 
-fn find(disk: &ImportDisk, directory: &Path) -> Result<PathBuf> {
+fn find(format: ImportFormat, disk: &ImportDisk, directory: &Path) -> Result<PathBuf> {
     let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
     let hint = format!("copy it there, or name it with --disk {}=PATH", disk.name);
     let name = disk.file.as_deref().filter(|name| !name.contains('/'));
-    // OVF names a file by a URL, in which a space is escaped.
-    let names = name.into_iter().flat_map(|name| [name.to_owned(), name.replace("%20", " ")]);
-    let candidates = names.flat_map(|name| EXTENSIONS.map(|it| format!("{name}{it}")));
-    let Some(path) = candidates.map(|name| directory.join(name)).find(|path| path.is_file()) else {
+    let href = disk.source.as_deref().filter(|_| format == ImportFormat::Ovf);
+    let names = href.into_iter().flat_map(candidate_paths).chain(name.map(str::to_owned));
+    let mut candidates = names.flat_map(|name| EXTENSIONS.map(|it| format!("{name}{it}")));
+    let Some(relative) = candidates.find(|name| directory.join(name).is_file()) else {
         let source = one_line(disk.source.as_deref().unwrap_or_default());
         let message =
             format!("disk \"{}\" ({source}) is not in {}", disk.name, directory.display());
         return Err(Failure::usage(message).hint(hint));
     };
-    if path.canonicalize()?.parent() != Some(directory.canonicalize()?.as_path()) {
+    let (path, expected) = (directory.join(&relative), directory.canonicalize()?.join(&relative));
+    if path.canonicalize()?.parent() != expected.parent() {
         let message = format!("{} is a link to a file outside its directory", path.display());
         return Err(Failure::usage(message).hint(hint));
     }
@@ -187,12 +191,16 @@ mod tests {
         let other = outside.path().join("other.raw");
         std::fs::write(&other, "x").unwrap();
         let disks = [disk("root", other.to_str().unwrap(), "other.raw")];
-        let problem = || locate(&disks, inside.path(), &[]).unwrap_err().message;
+        let problem =
+            || locate(ImportFormat::Libvirt, &disks, inside.path(), &[]).unwrap_err().message;
         assert!(problem().contains("is not in"), "{}", problem());
         std::os::unix::fs::symlink(&other, inside.path().join("other.raw")).unwrap();
         assert!(problem().contains("outside its directory"), "{}", problem());
         let given = [format!("root={}", other.display())];
-        assert_eq!(locate(&disks, inside.path(), &given).unwrap(), [(0, other)]);
+        assert_eq!(
+            locate(ImportFormat::Libvirt, &disks, inside.path(), &given).unwrap(),
+            [(0, other)]
+        );
     }
 
     #[test]
@@ -220,8 +228,14 @@ mod tests {
         std::fs::write(directory.path().join("vm-1-disk-0.qcow2"), "x").unwrap();
         let lvm = disk("root", "lvm:vm-1-disk-0", "vm-1-disk-0");
         let file = disk("disk1", "dir:1/vm-1-disk-0.qcow2", "vm-1-disk-0.qcow2");
-        assert_eq!(locate(std::slice::from_ref(&lvm), directory.path(), &[]).unwrap().len(), 1);
-        let failure = locate(&[lvm, file], directory.path(), &[]).unwrap_err();
+        assert_eq!(
+            locate(ImportFormat::Libvirt, std::slice::from_ref(&lvm), directory.path(), &[])
+                .unwrap()
+                .len(),
+            1
+        );
+        let failure =
+            locate(ImportFormat::Libvirt, &[lvm, file], directory.path(), &[]).unwrap_err();
         assert!(failure.message.contains("both match"), "{}", failure.message);
     }
 
@@ -230,5 +244,22 @@ mod tests {
         let text = decode(b".encoding = \"Shift_JIS\"\n\x83\x7c\x95\x5c").unwrap();
         assert!(text.ends_with("ポ表"), "{text}");
         assert_eq!(decode(b"B\xfcro \x80").unwrap(), "Büro €");
+    }
+
+    #[test]
+    fn only_an_ovf_package_has_disks_in_real_subdirectories() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("disks/a b.vmdk");
+        std::fs::create_dir(directory.path().join("disks")).unwrap();
+        std::fs::write(&file, "x").unwrap();
+        std::os::unix::fs::symlink("disks", directory.path().join("link")).unwrap();
+        let search = |format, source: &str| {
+            locate(format, &[disk("root", source, "a b.vmdk")], directory.path(), &[])
+        };
+        assert_eq!(search(ImportFormat::Ovf, "disks/a%20b.vmdk").unwrap(), [(0, file)]);
+        assert!(
+            search(ImportFormat::Ovf, "link/a b.vmdk").unwrap_err().message.contains("link to")
+        );
+        assert!(search(ImportFormat::Vmx, "disks/a b.vmdk").is_err());
     }
 }
