@@ -116,7 +116,7 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     for upload in &uploads {
         if let Err(failure) = upload.run(session, args.pool.as_deref(), &mut images).await {
             delete_images(session, &images).await;
-            return Err(failure);
+            return Err(name_disk(failure, upload.disk.map(|position| &plan.disks[position])));
         }
         match upload.disk {
             Some(position) => spec["disks"][position]["image"] = upload.image.as_str().into(),
@@ -128,6 +128,15 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
         delete_images(session, &images).await;
     }
     wait(session, args, plan.name.as_str(), created?).await
+}
+
+/// Adds the disk to an error about its image, which the user has not named.
+fn name_disk(mut failure: Failure, disk: Option<&ImportDisk>) -> Failure {
+    if let Some(disk) = disk.filter(|_| !failure.message.is_empty()) {
+        let file = disk.file.as_deref().unwrap_or(&disk.slot);
+        failure.message = format!("disk \"{}\" ({file}): {}", disk.name, failure.message);
+    }
+    failure
 }
 
 fn request(args: &ImportArgs, definition: &Definition) -> Value {
@@ -276,4 +285,18 @@ async fn wait(
     let sentence = format!("{} {done}", NOUN.display_name(name));
     let path = NOUN.path(&session.project, name);
     task::wait_and_report(session, response, &args.wait, &sentence, Some(path)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_upload_names_its_disk() {
+        let disk = json!({"name": "disk1", "slot": "vdb", "file": "data.img"});
+        let disk: ImportDisk = serde_json::from_value(disk).unwrap();
+        let failure = name_disk(Failure::usage("the image is empty"), Some(&disk));
+        assert_eq!(failure.message, "disk \"disk1\" (data.img): the image is empty");
+        assert_eq!(name_disk(Failure::silent(1), Some(&disk)), Failure::silent(1));
+    }
 }
