@@ -62,7 +62,7 @@ fn section<'a>(system: &'a Element, name: &str) -> Option<&'a Element> {
     system.child(name).or_else(|| system.named("Section").find(is_typed))
 }
 
-/// A producer's own OS type is more reliable than the CIM id, which templates often leave unchanged.
+/// A producer's own OS type is more reliable than the CIM id, which templates often keep.
 fn describes_windows(os: &Element) -> bool {
     let own_type = os.attribute("osType").or_else(|| os.text_of("OSType"));
     let id = os.attribute("id").and_then(|id| id.parse::<u16>().ok());

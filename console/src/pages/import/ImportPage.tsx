@@ -13,7 +13,7 @@ import { DetailList, Page, Panel } from '../../components/Page'
 import { ProblemBox } from '../../components/Problem'
 import { Check, choices, Reason, Rows, useForm, useNames } from '../backups/parts'
 import { UploadProgress } from '../images/FileParts'
-import { matchingName, readDefinition, requireDefaultDisks, withExtents, type Definition } from './files'
+import { matchingName, readDefinition, requireDefaultDisks, unambiguousName, withExtents, type Definition } from './files'
 import { createImported, importCommand, planImport, uploadDisk, type ImportForm, type Upload } from './importPlan'
 
 export function ImportPage() {
@@ -73,7 +73,7 @@ function Result({ project, files, definition, plan, isStale }: { project: string
   const [progress, setProgress] = useState<{ sending: UploadState; total: number }>()
   const abort = useRef<AbortController>(undefined)
   useEffect(() => () => abort.current?.abort(), [])
-  const disks = plan.disks.filter(({ source }) => source && !definition.isArchive).map((disk) => ({ ...disk, chosen: picked[disk.name] ?? matchingName(files, disk.file) }))
+  const disks = plan.disks.filter(({ source }) => source && !definition.isArchive).map((disk) => ({ ...disk, chosen: picked[disk.name] ?? matchingName(files, unambiguousName(disk, plan.disks)) }))
   const run = useMutation({
     mutationFn: async () => {
       abort.current = new AbortController()

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { asOneFile } from '../images/archive'
-import { matchingName, readDefinition, withExtents, requireDefaultDisks } from './files'
+import { matchingName, readDefinition, withExtents, requireDefaultDisks, unambiguousName } from './files'
 
 test('the descriptor of an OVA is found behind a disk', async () => {
   const archive = asOneFile([new File(['disk'], 'a.vmdk'), new File(['<Envelope/>'], 'a.ovf')])
@@ -20,4 +20,14 @@ test('an OVA is refused with the disks of another deployment option', () => {
   const defaults = [{ source: 'large.vmdk', size: 4 }]
   expect(() => requireDefaultDisks([{ source: 'large.vmdk', size: 4 }], defaults)).not.toThrow()
   expect(() => requireDefaultDisks([{ source: 'small.vmdk', size: 4 }], defaults)).toThrow('other disks')
+})
+
+test('disks with one file name in different directories are not matched', () => {
+  const [first, second] = [{ source: 'a/disk.vmdk', file: 'disk.vmdk' }, { source: 'b/disk.vmdk', file: 'disk.vmdk' }] as const
+  expect([unambiguousName(first, [first]), unambiguousName(first, [first, second])]).toEqual(['disk.vmdk', undefined])
+})
+
+test('a .vmx is read in the encoding that it declares', async () => {
+  const file = new File(['.encoding = "Shift_JIS"\n', new Uint8Array([0x95, 0x5c])], 'a.vmx')
+  expect((await readDefinition([file])).text).toContain('表')
 })

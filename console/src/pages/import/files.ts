@@ -74,6 +74,13 @@ export function matchingName(files: File[], wanted: string | null | undefined): 
   return [...EXTENSIONS.map((extension) => wanted + extension), wanted.replaceAll('%20', ' ')].find((name) => files.some((file) => file.name === name)) ?? ''
 }
 
+type NamedDisk = { source?: string | null; file?: string | null }
+
+/** A disk's file name, unless a disk from another directory has it too; the user must then choose. */
+export function unambiguousName(disk: NamedDisk, disks: NamedDisk[]): string | null | undefined {
+  return disks.some(({ source, file }) => file === disk.file && source !== disk.source) ? undefined : disk.file
+}
+
 /** The file to upload for a disk. A VMDK descriptor is packed together with its extents. */
 export async function withExtents(disk: File, files: File[]): Promise<File> {
   const text = /\.vmdk$/i.test(disk.name) && disk.size <= TEXT_BYTES_MAX ? await readText(disk) : ''

@@ -134,7 +134,7 @@ fn ovf_files(text: &str) -> Result<Vec<String>> {
 }
 
 /// Checks that a reference names a file in or below the descriptor's directory, and returns its
-/// relative path. Hidden directories are refused, because the descriptor may be in a home directory.
+/// relative path. Hidden directories are refused: the descriptor may be in a home directory.
 pub fn inner_path(reference: &str) -> Result<String> {
     let path = reference.strip_prefix("./").unwrap_or(reference);
     let is_inside = path.split('/').all(|part| sibling_name(part).is_ok())
