@@ -114,6 +114,14 @@ impl AddressRange {
         Self { first: block.nth_v4(0), last: block.nth_v4(u32::MAX) }
     }
 
+    /// The block without its network and broadcast addresses. A /31 and a /32 have neither.
+    fn hosts_of(block: Cidr) -> Self {
+        if block.prefix() >= 31 {
+            return Self::of(block);
+        }
+        Self { first: block.nth_v4(1), last: block.nth_v4(u32::MAX - 1) }
+    }
+
     fn size(self) -> u32 {
         self.last.to_bits().saturating_sub(self.first.to_bits()).saturating_add(1)
     }
@@ -126,7 +134,7 @@ impl AddressRange {
 impl FromStr for AddressRange {
     type Err = Error;
 
-    /// Reads `FIRST-LAST`, one address, or a block.
+    /// Reads `FIRST-LAST`, one address, or a block, which stands for its host addresses.
     fn from_str(text: &str) -> Result<Self> {
         let invalid = || {
             Error::invalid("spec.ranges", "not a range of IPv4 addresses")
@@ -137,12 +145,31 @@ impl FromStr for AddressRange {
             return Ok(Self { first: address(first)?, last: address(last)? });
         }
         let block: Cidr = text.parse()?;
-        if block.is_ipv4() { Ok(Self::of(block)) } else { Err(invalid()) }
+        if block.is_ipv4() { Ok(Self::hosts_of(block)) } else { Err(invalid()) }
     }
 }
 
 impl fmt::Display for AddressRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.first, self.last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_leaves_out_its_network_and_broadcast_addresses() {
+        for (text, expected) in [
+            ("192.0.2.64/28", "192.0.2.65-192.0.2.78"),
+            ("192.0.2.64/30", "192.0.2.65-192.0.2.66"),
+            ("192.0.2.64/31", "192.0.2.64-192.0.2.65"),
+            ("192.0.2.64/32", "192.0.2.64-192.0.2.64"),
+            ("192.0.2.64", "192.0.2.64-192.0.2.64"),
+            ("192.0.2.64-192.0.2.79", "192.0.2.64-192.0.2.79"),
+        ] {
+            assert_eq!(text.parse::<AddressRange>().unwrap().to_string(), expected);
+        }
     }
 }
