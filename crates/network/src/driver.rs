@@ -21,6 +21,10 @@ pub trait NetworkDriver: Send + Sync + 'static {
     /// Checks that this node has the privileges and programs for networks with ports.
     fn check(&self) -> Result<()>;
 
+    /// The node's IPv4 addresses that an address pool could contain, sorted and without its
+    /// floating IPs. Empty if they cannot be read.
+    async fn node_addresses(&self) -> Vec<Ipv4Addr>;
+
     /// Makes the data path match `desired`, and removes networks that it does not list. Idempotent.
     /// With `repair`, it also rewrites the parts that it believes to be current.
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures;
@@ -48,6 +52,10 @@ pub struct SimulatedNetworks;
 impl NetworkDriver for SimulatedNetworks {
     fn check(&self) -> Result<()> {
         Ok(())
+    }
+
+    async fn node_addresses(&self) -> Vec<Ipv4Addr> {
+        Vec::new()
     }
 
     async fn apply(&self, _desired: NodeNetworks, _repair: bool) -> Failures {

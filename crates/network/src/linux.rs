@@ -35,6 +35,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
+use novacron_model::network::addressing::RESERVED;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
@@ -109,6 +110,15 @@ impl NetworkDriver for LinuxNetworks {
         Self::check_requirements()
     }
 
+    async fn node_addresses(&self) -> Vec<Ipv4Addr> {
+        let listed = tokio::task::spawn_blocking(own_addresses).await;
+        let mut addresses = listed.ok().and_then(Result::ok).unwrap_or_default();
+        addresses.retain(|address| !RESERVED.iter().any(|block| block.contains(*address)));
+        addresses.sort_unstable();
+        addresses.dedup();
+        addresses
+    }
+
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures {
         let state = Arc::clone(&self.state);
         let uids: Vec<Uuid> = desired.networks.iter().map(|network| network.uid).collect();
@@ -163,8 +173,8 @@ impl State {
         failures
     }
 
-    /// A floating IP on one of the node's own addresses would cut the node off. Admission knows
-    /// only advertised addresses, and a single node has none.
+    /// A floating IP on one of the node's own addresses would cut the node off. Admission rejects
+    /// the addresses that nodes have reported, but a node can gain one later.
     fn refuse_own_addresses(&mut self, desired: &mut NodeNetworks) {
         let mut refused = host_rules::floating_addresses(desired);
         if !refused.is_empty() {

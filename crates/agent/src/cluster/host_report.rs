@@ -80,6 +80,7 @@ async fn report_node(node: &Node, started: Time) -> Result<()> {
     if let Some(passthrough) = node.config.hypervisor.passthrough() {
         report.devices = passthrough.inventory().await;
     }
+    report.addresses = node.config.network.node_addresses().await;
     if own.status.report.as_ref() == Some(&report) {
         return Ok(());
     }
@@ -101,6 +102,7 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
         huge_pages: host.huge_pages,
         cells: host.cells.clone(),
         devices: Vec::new(),
+        addresses: Vec::new(),
         hypervisors: node.drivers.enabled().into_iter().map(driver_report).collect(),
         remarks: host.remarks.clone(),
         simulated: host.simulated,

@@ -34,6 +34,7 @@ impl Resource for FloatingIp {
         }),
         Column::new("Network", |ip| text(&ip.status.binding.as_ref().map(|it| &it.network))),
         Column::new("Held by", |ip| reference(ip.status.holder.as_ref().map(|it| &it.object))),
+        Column::detail("Reason", |ip| text(&ip.status.reason)),
         Column::detail("Pool", |ip| text(&ip.spec.pool)),
         Column::AGE,
         Column::LABELS,

@@ -7,7 +7,7 @@ use novacron_model::request::Draft;
 use novacron_model::{AddressPool, Error, FloatingIp, Member, Object, Result};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
-use super::ADDRESS_POOL;
+use super::{ADDRESS_POOL, floating_ip};
 use crate::admission::{Admitted, DeleteOptions, Request, Resource};
 
 impl Resource for AddressPool {
@@ -15,6 +15,7 @@ impl Resource for AddressPool {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         check_ranges(request.state, &meta.name, &draft.spec)?;
+        check_node_addresses(request.state, &draft.spec, &AddressPoolSpec::default())?;
         let status = AddressPoolStatus::default();
         request.put_new(
             &mut txn,
@@ -30,6 +31,7 @@ impl Resource for AddressPool {
         new: Object<Self>,
     ) -> Result<Admitted> {
         check_ranges(request.state, old.name(), &new.spec)?;
+        check_node_addresses(request.state, &new.spec, &old.spec)?;
         let used = used_addresses(request.state, old);
         if let Some(address) = used.into_iter().find(|address| !new.spec.contains(*address)) {
             let message = format!("{address} is a floating IP and must stay in its pool");
@@ -67,7 +69,7 @@ fn used_addresses(state: &Snapshot, pool: &Object<AddressPool>) -> Vec<Ipv4Addr>
     floating.iter().filter_map(|ip| ip.spec.address).collect()
 }
 
-/// Rejects ranges that overlap another pool or contain the address of a node.
+/// Rejects ranges that overlap another pool.
 fn check_ranges(state: &Snapshot, name: &str, spec: &AddressPoolSpec) -> Result<()> {
     spec.check()?;
     for other in object::list::<AddressPool>(state, None).iter().filter(|it| it.name() != name) {
@@ -79,15 +81,29 @@ fn check_ranges(state: &Snapshot, name: &str, spec: &AddressPoolSpec) -> Result<
             return Err(Error::conflict(message).at("spec.ranges"));
         }
     }
+    Ok(())
+}
+
+/// Rejects the address of a node. A reported address that the pool contained `before` may stay,
+/// because it is never handed out.
+fn check_node_addresses(
+    state: &Snapshot,
+    spec: &AddressPoolSpec,
+    before: &AddressPoolSpec,
+) -> Result<()> {
+    let mut addresses = floating_ip::node_addresses(state);
+    addresses.retain(|address, _| !before.contains(*address));
     for member in object::list::<Member>(state, None) {
         let host = member.spec.address.rsplit_once(':').map(|(host, _)| host);
         let address = host.and_then(|host| host.parse::<Ipv4Addr>().ok());
-        if let Some(address) = address.filter(|address| spec.contains(*address)) {
-            let message = format!("{address} is the address of node \"{}\"", member.name());
-            return Err(Error::conflict(message)
-                .at("spec.ranges")
-                .hint("use only unused addresses"));
-        }
+        addresses.extend(address.map(|address| (address, member.name().to_owned())));
     }
-    Ok(())
+    match addresses.into_iter().find(|(address, _)| spec.contains(*address)) {
+        Some((address, node)) => {
+            Err(Error::conflict(format!("{address} is the address of node \"{node}\""))
+                .at("spec.ranges")
+                .hint("use only unused addresses"))
+        }
+        None => Ok(()),
+    }
 }

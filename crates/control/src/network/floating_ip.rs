@@ -1,5 +1,6 @@
 //! Admission and planner of floating IPs.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use novacron_model::network::ATTACHED_INDEX;
@@ -7,7 +8,9 @@ use novacron_model::network::floating_ip::{
     BINDING, FloatingIpBinding, FloatingIpSpec, FloatingIpStatus, FloatingIpTarget, HOLDER, Holder,
 };
 use novacron_model::request::Draft;
-use novacron_model::{AddressPool, Code, Error, FloatingIp, Name, Object, Result, Vm, key};
+use novacron_model::{
+    AddressPool, Code, Error, FloatingIp, Name, Network, Node, Object, Result, Vm, key,
+};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -67,6 +70,27 @@ impl Resource for FloatingIp {
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }
+
+    fn complete(state: &Snapshot, floating: &mut Object<Self>) {
+        let report = serving_node(state, floating).and_then(|node| node.status.report);
+        let own = report.map(|report| report.addresses).unwrap_or_default();
+        let refused = floating.spec.address.filter(|address| own.contains(address));
+        floating.status.reason = refused.map(|address| {
+            format!("{address} is an address of a node, so the floating IP is not in effect")
+        });
+    }
+}
+
+/// The node that has a floating IP: its holder's node, or its network's gateway.
+fn serving_node(state: &Snapshot, floating: &Object<FloatingIp>) -> Option<Object<Node>> {
+    let name = if let Some(holder) = &floating.status.holder {
+        holder.node.clone()?
+    } else {
+        let network = floating.status.binding.as_ref()?.network.as_str();
+        let project = ProjectRef::of(state, floating).ok()?.uid;
+        object::get::<Network>(state, Some(project), network).ok()??.status.gateway?.node?
+    };
+    object::get::<Node>(state, None, name.as_str()).ok()?
 }
 
 /// Follows the ports of a floating IP's VMs. A VM that is gone receives no traffic.
@@ -98,6 +122,9 @@ pub fn hold(
     if let Some(vm) = floating.spec.vms().next() {
         return Err(Error::conflict(format!("floating IP \"{name}\" is attached to VM \"{vm}\""))
             .hint("detach it first"));
+    }
+    if current.is_none() {
+        reject_node_address(state, floating.spec.address)?;
     }
     if current != Some(holder) {
         let floating_key = key::object::<FloatingIp>(Some(project), name);
@@ -161,7 +188,11 @@ fn claim_address(
             .hint("an administrator creates one with `novacron address-pool create`"));
     }
     let requested = spec.address;
-    let is_free = |address: &Ipv4Addr| allocate::is_free(state, &row(ADDRESS, address));
+    reject_node_address(state, requested)?;
+    let of_nodes = node_addresses(state);
+    let is_free = |address: &Ipv4Addr| {
+        !of_nodes.contains_key(address) && allocate::is_free(state, &row(ADDRESS, address))
+    };
     let found = pools.iter().find_map(|pool| {
         let address = match requested {
             Some(address) => Some(address).filter(|it| pool.spec.contains(*it) && is_free(it)),
@@ -186,6 +217,28 @@ fn claim_address(
     Ok(vec![row(ADDRESS, &address), row(ADDRESS_POOL, &pool.meta.uid)])
 }
 
+/// The addresses that nodes have reported as their own, each with the name of a node that has it.
+pub(super) fn node_addresses(state: &Snapshot) -> BTreeMap<Ipv4Addr, String> {
+    let mut addresses = BTreeMap::new();
+    for node in object::list::<Node>(state, None) {
+        let reported = node.status.report.iter().flat_map(|report| &report.addresses);
+        addresses.extend(reported.map(|address| (*address, node.name().to_owned())));
+    }
+    addresses
+}
+
+/// Rejects an address that a node has gained since its pool was created. The error does not name
+/// the node, because tenants cannot list nodes.
+fn reject_node_address(state: &Snapshot, address: Option<Ipv4Addr>) -> Result<()> {
+    match address.filter(|address| node_addresses(state).contains_key(address)) {
+        Some(address) => Err(Error::conflict(format!(
+            "{address} is an address of a node and cannot be a floating IP"
+        ))
+        .hint("use another floating IP, and ask an administrator to correct the address pool")),
+        None => Ok(()),
+    }
+}
+
 /// Writes the binding, and rejects newly named VMs that cannot receive traffic.
 fn bind(
     request: &Request<'_>,
@@ -197,6 +250,7 @@ fn bind(
     let binding = resolve(state, project, &floating.spec);
     for vm in floating.spec.vms().filter(|vm| before.vms().all(|old| old != *vm)) {
         let field = if floating.spec.vm.as_ref() == Some(vm) { "spec.vm" } else { "spec.forwards" };
+        reject_node_address(state, floating.spec.address)?;
         reference::find::<Vm>(state, txn, Some(project), vm.as_str(), field)?;
         let message = match &binding {
             Some(binding) if binding.target(vm).is_some() => continue,

@@ -89,6 +89,7 @@ impl World {
             huge_pages: Bytes(0),
             cells: vec![],
             devices: vec![],
+            addresses: vec![],
             hypervisors: vec![driver],
             remarks: vec![],
             simulated: true,

@@ -1,10 +1,13 @@
 //! Managed networks: ports, addresses, gateways, floating IPs and the connectivity check.
 
+use novacron_control::Resource;
 use novacron_control::network::check::check;
 use novacron_model::network::NetworkNode;
 use novacron_model::network::balancer::target::FORWARD_PORTS;
 use novacron_model::network::check::NetworkCheckRequest;
-use novacron_model::{AddressPool, FloatingIp, Name, Network, Port, Quota, SecurityGroup, Vm};
+use novacron_model::{
+    AddressPool, FloatingIp, LoadBalancer, Name, Network, Node, Port, Quota, SecurityGroup, Vm,
+};
 use serde_json::{Value, json};
 
 use super::fixture::{World, error_text};
@@ -103,6 +106,71 @@ fn a_floating_ip_outlives_its_vm_and_keeps_its_pool() {
     world.run();
     assert_eq!(world.get::<FloatingIp>("web").status.binding, None);
     assert!(error_text(world.delete::<AddressPool>("lan", false)).contains("192.0.2.10"));
+}
+
+fn report_address(world: &mut World, node: &str, address: &str) {
+    let mut report = world.get::<Node>(node).status.report.unwrap();
+    report.addresses.push(address.parse().unwrap());
+    world.report(&world.key::<Node>(node), "report", &report);
+}
+
+#[test]
+fn a_pool_cannot_contain_an_address_that_a_node_reports() {
+    let mut world = world();
+    report_address(&mut world, "b", "192.0.2.11");
+    let range = |last: &str| json!({"ranges": [{"first": "192.0.2.10", "last": last}]});
+    let error = error_text(world.create::<AddressPool>("lan", range("192.0.2.12")));
+    assert!(error.contains("192.0.2.11 is the address of node \"b\""), "{error}");
+    world.create::<AddressPool>("lan", range("192.0.2.10")).unwrap();
+    assert!(world.set::<AddressPool>("lan", &range("192.0.2.11")).is_err());
+}
+
+#[test]
+fn an_address_that_a_node_gains_is_neither_reserved_nor_attached() {
+    let mut world = world();
+    let range = json!({"ranges": [{"first": "192.0.2.10", "last": "192.0.2.12"}]});
+    world.create::<AddressPool>("lan", range).unwrap();
+    world.create::<Vm>("web", vm(json!({}))).unwrap();
+    world.create::<FloatingIp>("early", json!({"address": "192.0.2.10"})).unwrap();
+    report_address(&mut world, "a", "192.0.2.10");
+    report_address(&mut world, "b", "192.0.2.11");
+    let balancer = json!({
+        "floating_ip": "early",
+        "listeners": [{"protocol": "http", "port": 80}],
+        "backends": [{"name": "default", "labels": {"tier": "web"}, "port": 80}],
+    });
+    for error in [
+        error_text(world.set::<FloatingIp>("early", &json!({"vm": "web"}))),
+        error_text(world.create::<LoadBalancer>("shop", balancer)),
+        error_text(world.create::<FloatingIp>("late", json!({"address": "192.0.2.11"}))),
+    ] {
+        assert!(error.contains("is an address of a node"), "{error}");
+    }
+    world.create::<FloatingIp>("any", json!({})).unwrap();
+    assert_eq!(world.get::<FloatingIp>("any").spec.address, "192.0.2.12".parse().ok());
+    assert!(world.create::<FloatingIp>("more", json!({})).is_err());
+}
+
+#[test]
+fn an_attached_floating_ip_reports_that_its_gateway_has_the_address() {
+    let mut world = world();
+    let range = json!({"ranges": [{"first": "192.0.2.10", "last": "192.0.2.10"}]});
+    world.create::<AddressPool>("lan", range).unwrap();
+    world.create::<Vm>("web", vm(json!({}))).unwrap();
+    world.create::<FloatingIp>("web", json!({"vm": "web"})).unwrap();
+    let ready = NetworkNode { node: Name::new("b").unwrap(), ready: true, reason: None };
+    world.report(&world.key::<Network>("app"), "nodes/b", &ready);
+    world.run();
+    let reason = |world: &World| {
+        let mut floating = world.get::<FloatingIp>("web");
+        FloatingIp::complete(&world.snapshot(), &mut floating);
+        floating.status.reason
+    };
+    assert_eq!(reason(&world), None);
+    report_address(&mut world, "b", "192.0.2.10");
+    assert!(reason(&world).unwrap().contains("is not in effect"));
+    world.set::<FloatingIp>("web", &json!({"vm": null})).unwrap();
+    assert_eq!(reason(&world), None);
 }
 
 #[test]

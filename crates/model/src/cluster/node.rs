@@ -1,5 +1,7 @@
 //! Nodes: machines that run VMs.
 
+use std::net::Ipv4Addr;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -336,6 +338,10 @@ pub struct NodeReport {
     /// PCI, USB and mediated devices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<HostDevice>,
+    /// The node's own IPv4 addresses, which cannot be floating IPs. Sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub addresses: Vec<Ipv4Addr>,
     pub hypervisors: Vec<HypervisorReport>,
     /// Human-readable warnings about this node, such as missing KVM, or no cgroups without root.
     #[serde(default)]

@@ -142,6 +142,9 @@ pub struct FloatingIpStatus {
     /// Writer: the holder's planner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<Holder>,
+    /// Why the floating IP is not in effect. Derived when read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// The ports that a floating IP's VMs resolve to. Their network's gateway translates it.

@@ -69,6 +69,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
         cpu_model: "sim".to_owned(),
         huge_pages: novacron_model::Bytes(0),
         devices: Vec::new(),
+        addresses: Vec::new(),
         memory: size.memory,
         cells: Vec::new(),
         hypervisors: vec![driver],

@@ -98,16 +98,18 @@ fn a_floating_ip_does_not_take_over_an_address_of_its_gateway() {
     serve(&web.netns, 80, "web");
     let network = site.network_with_gateway();
     let gateway = network["status"]["gateway"]["node"].as_str().unwrap();
-    site.lab().shell(gateway, "ip address add 10.89.0.250/32 dev lo").unwrap();
-    greet(site.lab().enter(gateway, || TcpListener::bind("10.89.0.250:80")).unwrap(), "node");
     site.run("address-pool create own --range 10.89.0.250");
     site.run("floating-ip create own --pool own");
     site.run("floating-ip attach web own");
+    site.lab().shell(gateway, "ip address add 10.89.0.250/32 dev lo").unwrap();
+    greet(site.lab().enter(gateway, || TcpListener::bind("10.89.0.250:80")).unwrap(), "node");
     // A later floating IP works only after the gateway has seen the first.
     let later = site.floating_ip("default", "web");
     site.wait_for_greeting(OUTSIDE, later, 80);
     let own = IpAddr::V4(Ipv4Addr::new(10, 89, 0, 250));
     assert_eq!(site.wait_for_greeting(OUTSIDE, own, 80), "node sees 10.89.0.4");
+    let has_reason = |floating: &serde_json::Value| floating["status"]["reason"].is_string();
+    site.api.until(&["floating-ip", "show", "own"], "a reason", has_reason);
 }
 
 #[test]
