@@ -66,13 +66,13 @@ pub struct SpecFlags {
     /// Redirect the http listeners to the first https listener
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     redirect_https: Option<bool>,
-    /// Node that runs the proxy [default: the one with the fewest load balancers]
+    /// Node that runs the proxy; "" unpins it [default: the one with the fewest load balancers]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Address of the node to listen on [default: all IPv4 addresses]
     #[arg(long, value_name = "ADDRESS")]
     address: Option<IpAddr>,
-    /// Floating IP to listen on; it moves with the proxy when their node fails
+    /// Floating IP to listen on; it moves with the proxy when their node fails, and "" releases it
     #[arg(long, value_name = "NAME", conflicts_with = "address")]
     floating_ip: Option<String>,
     /// How long a target's stop, restart or migration waits for its requests [default: 30s]
@@ -104,10 +104,10 @@ impl SpecFlags {
             spec["acme"]["domains"] = json!(self.acme);
             put(&mut spec["acme"], "email", self.acme_email.as_deref());
         }
-        put(spec, "node", self.node.as_deref());
+        put(spec, "node", self.node.as_deref().map(name_or_null));
         if self.address.is_some() || self.floating_ip.is_some() {
             spec["address"] = json!(self.address);
-            spec["floating_ip"] = json!(self.floating_ip);
+            spec["floating_ip"] = self.floating_ip.as_deref().map_or(Value::Null, name_or_null);
         }
         put(spec, "drain_timeout", self.drain_timeout.map(|timeout| timeout.0));
         for (name, value) in &self.limit {
@@ -143,9 +143,7 @@ impl SpecFlags {
         put(backend, "algorithm", self.algorithm.as_ref().map(|name| name.replace('-', "_")));
         put(backend, "slow_start", self.slow_start.map(|time| time.0));
         put(backend, "proxy_protocol", self.proxy_protocol.as_deref());
-        if let Some(cookie) = &self.sticky_cookie {
-            backend["sticky_cookie"] = json!(Some(cookie).filter(|name| !name.is_empty()));
-        }
+        put(backend, "sticky_cookie", self.sticky_cookie.as_deref().map(name_or_null));
         for (field, value) in self.health.iter().filter_map(Value::as_object).flatten() {
             backend["health"][field] = value.clone();
         }
@@ -162,6 +160,11 @@ impl SpecFlags {
             })
             .collect()
     }
+}
+
+/// An empty name removes the field.
+fn name_or_null(name: &str) -> Value {
+    if name.is_empty() { Value::Null } else { name.into() }
 }
 
 /// Removes the private keys from PEM text, so that one file can serve as chain and as key.
@@ -235,6 +238,16 @@ mod tests {
     fn a_private_key_in_the_certificate_file_is_not_sent_as_the_chain() {
         let key = "-----BEGIN EC PRIVATE KEY-----\nsecret\n-----END EC PRIVATE KEY-----\n";
         assert_eq!(without_keys(&format!("first\n{key}second\n")), "first\nsecond\n");
+    }
+
+    #[test]
+    fn an_empty_name_unpins_the_node_and_releases_the_floating_ip() {
+        let mut spec = json!({"backends": []});
+        let line = "create --listen http:80 --target-label tier=web --node a --floating-ip front";
+        assert!(apply(&mut spec, line).node.is_some());
+        let unpinned = apply(&mut spec, "set --node=");
+        assert!(unpinned.node.is_none() && unpinned.floating_ip.is_some());
+        assert!(apply(&mut spec, "set --floating-ip=").floating_ip.is_none());
     }
 
     #[test]
