@@ -44,10 +44,13 @@ pub(super) const COLUMNS: &[Column<Balancer>] = &[
 ];
 
 fn listeners(balancer: &Balancer) -> String {
-    let format = |listener: &Listener| {
-        format!("{}:{}", text(&listener.protocol).replace('_', "-"), listener.port)
-    };
-    balancer.spec.listeners.iter().map(format).collect::<Vec<_>>().join(" ")
+    balancer.spec.listeners.iter().map(listener).collect::<Vec<_>>().join(" ")
+}
+
+/// In the form that `--listen` takes.
+fn listener(listener: &Listener) -> String {
+    let backend = listener.backend.as_ref().map(|name| format!(":{name}")).unwrap_or_default();
+    format!("{}:{}{backend}", text(&listener.protocol).replace('_', "-"), listener.port)
 }
 
 fn healthy(balancer: &Balancer) -> String {
@@ -94,4 +97,17 @@ fn denied(balancer: &Balancer) -> String {
         Some(until) => format!("{} until {}", denied.source, seconds(until)),
         None => denied.source.clone(),
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_listener_shows_its_backend() {
+        let dns = json!({"protocol": "udp", "port": 53, "backend": "dns"});
+        assert_eq!(listener(&serde_json::from_value(dns).unwrap()), "udp:53:dns");
+    }
 }
