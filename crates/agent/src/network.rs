@@ -78,6 +78,10 @@ fn wake_guests(node: &Node) {
 /// Reports changes; returns `false` if a report failed.
 async fn report_all(node: &Node, failures: &Failures) -> bool {
     let state = node.store.snapshot();
+    // A node's removal deletes its reports, and its daemon must not restore them before it stops.
+    if state.get(&key::object::<novacron_model::Node>(None, node.name())).is_none() {
+        return false;
+    }
     let mut all_reported = true;
     for key in object_keys(&state) {
         let result = match object::by_key::<Network>(&state, key.as_str()) {

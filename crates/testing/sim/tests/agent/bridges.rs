@@ -4,8 +4,8 @@ use novacron_model::compute::vm::{Nic, RestartPolicy, VmSpec, VmState};
 use novacron_model::monitoring::event::{Event, Level, STREAM};
 use novacron_model::network::{NetworkKind, NetworkSpec, NetworkState};
 use novacron_model::task::TaskState;
-use novacron_model::{Name, Network, Vm};
-use novacron_store::Store;
+use novacron_model::{Name, Network, Node, Vm, key};
+use novacron_store::{Store, Txn, object};
 
 use crate::fixture::{Fixture, spec};
 use crate::recording_driver::RecordingDriver;
@@ -130,4 +130,20 @@ async fn node_without_bridge_privileges_reports_them() {
     let task = fixture.user.create::<Vm>("web", spec).await.unwrap().unwrap();
     assert_eq!(fixture.outcome(task).await, TaskState::Failed);
     assert_eq!(fixture.vm("web").status.reason.as_deref(), Some(needs));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_node_does_not_report_its_networks_again() {
+    let fixture = Fixture::new().await;
+    make_network(&fixture, "lan", "br0").await;
+    let state = fixture.store.snapshot();
+    let networks = key::prefix::<Network>(None);
+    let reports = state.scan(&networks, &networks);
+    let reports = reports.filter(|record| record.key.section() == Some("nodes/n1"));
+    let mut txn = Txn::new();
+    txn.deletes.extend(reports.map(|record| record.key.clone()));
+    object::remove(&mut txn, &state, None, &object::expect::<Node>(&state, None, "n1").unwrap());
+    fixture.store.commit(txn).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_mins(1)).await;
+    assert!(network(&fixture, "lan").status.nodes.is_empty());
 }
