@@ -85,6 +85,21 @@ fn a_label_sets_the_weight_of_a_target_within_its_range() {
 }
 
 #[test]
+fn a_vm_on_a_removed_node_gets_no_traffic() {
+    let mut world = shop();
+    world.add_node("n2", 8, Bytes::gib(16));
+    assert_eq!(target(&world).mode, TargetMode::Active);
+    let (node, mut txn) = (world.get::<novacron_model::Node>("n1"), novacron_store::Txn::new());
+    object::remove(&mut txn, &world.snapshot(), None, &node);
+    world.commit(&txn).unwrap();
+    let balancer_key = novacron_store::Key::from(world.key::<LoadBalancer>("shop"));
+    while world.plan(&balancer_key) {}
+    let target = target(&world);
+    assert_eq!(target.mode, TargetMode::Draining);
+    assert_eq!(target.reason.as_deref(), Some("its node was removed"));
+}
+
+#[test]
 fn a_migrating_vm_is_out_of_service_during_its_switch_over() {
     let mut world = shop();
     world.add_node("n2", 8, Bytes::gib(16));

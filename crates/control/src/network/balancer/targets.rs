@@ -159,8 +159,8 @@ fn target(
 /// Whether a VM may receive traffic, and why not.
 fn mode(state: &Snapshot, vm: &Object<Vm>) -> (TargetMode, Option<&'static str>) {
     let (status, orders) = (&vm.status, &vm.status.orders);
-    let node = status.placement.as_ref().and_then(|placement| placement.node.as_ref());
-    let node = node.and_then(|node| object::get::<Node>(state, None, node.as_str()).ok()?);
+    let placed = status.placement.as_ref().and_then(|placement| placement.node.as_ref());
+    let node = placed.and_then(|node| object::get::<Node>(state, None, node.as_str()).ok()?);
     let draining = |reason| (TargetMode::Draining, Some(reason));
     if vm.meta.deleting.is_some() {
         return draining("the VM is being deleted");
@@ -169,6 +169,8 @@ fn mode(state: &Snapshot, vm: &Object<Vm>) -> (TargetMode, Option<&'static str>)
         (Run::Paused, _) | (_, VmState::Paused) => return draining("the VM is paused"),
         (Run::Stopped, _) => return draining("the VM is stopped"),
         (_, VmState::Failed) => return draining("the VM has failed"),
+        // The VM keeps its last status, and a UDP backend may have no health check.
+        _ if placed.is_some() && node.is_none() => return draining("its node was removed"),
         _ if node.is_some_and(|node| node.status.held().is_some()) => {
             return draining("its node is stopping all guests");
         }
