@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_model::compute::driver::Driver;
-use novacron_model::{Bytes, Result};
+use novacron_model::{Bytes, Error, Result};
 use tokio::io::AsyncWrite;
 
 use crate::{ContainerDir, Image};
@@ -34,6 +34,15 @@ pub fn sysctls() -> serde_json::Value {
         "net.ipv4.ping_group_range": "0 2147483647",
         "net.ipv4.ip_unprivileged_port_start": "0",
     })
+}
+
+/// Replaces runc's error for a program that does not exist.
+pub fn explain_start(error: Error, field: &str, program: &str) -> Error {
+    if !error.message.contains("exec: \"") {
+        return error;
+    }
+    Error::invalid(field, format!("the container has no executable program \"{program}\""))
+        .hint("no shell is used; for a command line, write `-- sh -c 'COMMAND'`")
 }
 
 /// A container engine on this host. Every method that changes something is idempotent, except

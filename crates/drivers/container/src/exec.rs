@@ -27,6 +27,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 const QUIET: Duration = Duration::from_secs(1);
 const COPY_IDLE_TIMEOUT: Seconds = Seconds(300);
 const NO_FILE: i32 = 66;
+const NO_PROGRAM: i32 = 127;
+const COPY_HINT: &str = "copying needs sh and cat in the container";
 const READ: &str = r#"[ -e "$1" ] || exit 66; exec cat -- "$1""#;
 const WRITE: &str = r#"exec cat > "$1""#;
 
@@ -222,13 +224,16 @@ impl ContainerDriver {
         let argv = ["sh", "-c", script, "sh", &*name].map(str::to_owned).to_vec();
         let idle_timeout = Some(COPY_IDLE_TIMEOUT);
         let program = ExecStart { argv, idle_timeout, ..ExecStart::default() };
-        match self.pipe(handle, program, from, to).await? {
+        let finished = self.pipe(handle, program, from, to).await.map_err(|error| {
+            if error.field.as_deref() == Some("argv") { error.hint(COPY_HINT) } else { error }
+        })?;
+        match finished {
             Finished { exit_code: 0, copied, .. } => Ok(copied),
             Finished { exit_code: NO_FILE, .. } => Err(no_such_file(path)),
-            Finished { stderr, .. } => {
+            Finished { exit_code, stderr, .. } => {
                 let reason: String = String::from_utf8_lossy(&stderr).chars().take(200).collect();
-                Err(Error::conflict(format!("cannot copy \"{name}\": {}", reason.trim()))
-                    .hint("copying needs sh and cat in the container"))
+                let error = Error::conflict(format!("cannot copy \"{name}\": {}", reason.trim()));
+                Err(if exit_code == NO_PROGRAM { error.hint(COPY_HINT) } else { error })
             }
         }
     }

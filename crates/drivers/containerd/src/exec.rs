@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use futures::stream::{BoxStream, StreamExt};
-use novacron_driver_container::engine::{ExecProcess, ExecState, Execution};
+use novacron_driver_container::engine::{ExecProcess, ExecState, Execution, explain_start};
 use novacron_driver_container::{ContainerDir, ImageConfig, io_error};
 use novacron_model::compute::guest_access::{STDERR, STDOUT};
 use novacron_model::{Error, Result};
@@ -79,7 +79,7 @@ pub async fn start(
     client.run("tasks.v1.Tasks/Exec", &request).await?;
     if let Err(error) = client.run("tasks.v1.Tasks/Start", &process.id).await {
         process.remove().await;
-        return Err(crate::explain_start(error, "argv", &argv[0]));
+        return Err(explain_start(error, "argv", &argv[0]));
     }
     Ok(Execution { stdin: Box::new(input), output: output.boxed(), process: Box::new(process) })
 }

@@ -15,7 +15,7 @@ use std::process::Stdio;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use novacron_driver_container::engine::{Engine, Execution, Launch, Limits, Status};
+use novacron_driver_container::engine::{Engine, Execution, Launch, Limits, Status, explain_start};
 use novacron_driver_container::{ContainerDir, Image, io_error};
 use novacron_model::compute::driver::Driver;
 use novacron_model::{Error, Result};
@@ -61,15 +61,6 @@ fn snapshot(key: String) -> SnapshotRequest {
 
 fn first_process(dir: &ContainerDir) -> ProcessId {
     ProcessId { container_id: dir.name(), exec_id: String::new() }
-}
-
-/// Replaces runc's error for a program that does not exist.
-fn explain_start(error: Error, field: &str, program: &str) -> Error {
-    if !error.message.contains("exec: \"") {
-        return error;
-    }
-    Error::invalid(field, format!("the container has no executable program \"{program}\""))
-        .hint("no shell is used; for a command line, write `-- sh -c 'COMMAND'`")
 }
 
 #[async_trait]

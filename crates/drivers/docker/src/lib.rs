@@ -9,6 +9,7 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
@@ -17,7 +18,7 @@ use http_body_util::{BodyDataStream, BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper_util::rt::TokioIo;
 use novacron_driver_container::engine::{
-    Engine, ExecProcess, ExecState, Execution, Launch, Limits, Status,
+    Engine, ExecProcess, ExecState, Execution, Launch, Limits, Status, explain_start,
 };
 use novacron_driver_container::{ContainerDir, Image, io_error};
 use novacron_model::compute::driver::Driver;
@@ -32,6 +33,8 @@ use config::{GATE_OPEN, GATE_PROGRAM};
 const GATE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/gate"));
 const GATE_DIR: &str = "gate";
 const CHUNK_BYTES: usize = 1 << 20;
+const START_POLLS: u32 = 1000;
+const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Docker {
     client: Client,
@@ -183,11 +186,14 @@ impl Engine for Docker {
         let connection = connection.map_err(|error| self.client.unreachable(&error))?;
         let (reader, writer) = tokio::io::split(TokioIo::new(connection));
         let process = Process { client: self.client.clone(), path: format!("{base}/json") };
-        Ok(Execution {
-            stdin: Box::new(writer),
-            output: frames(reader),
-            process: Box::new(process),
-        })
+        let mut output = frames(reader);
+        if process.failed_to_start().await? {
+            // Docker sends its error as if it were the program's standard output.
+            let (_, reason) = output.next().await.unwrap_or_default();
+            let message = format!("Docker: {}", String::from_utf8_lossy(&reason).trim());
+            return Err(explain_start(Error::unavailable(message), "argv", &argv[0]));
+        }
+        Ok(Execution { stdin: Box::new(writer), output, process: Box::new(process) })
     }
 
     async fn read_log(&self, dir: &ContainerDir, limit: u64) -> Result<Vec<u8>> {
@@ -208,6 +214,23 @@ impl Engine for Docker {
 struct Process {
     client: Client,
     path: String,
+}
+
+impl Process {
+    /// Waits for the start. A program that could not be started has an exit code but no PID.
+    async fn failed_to_start(&self) -> Result<bool> {
+        for _ in 0..START_POLLS {
+            let state = self.client.get(&self.path).await?;
+            if number::<u32>(&state["Pid"]) != 0 {
+                break;
+            }
+            if let Some(code) = state["ExitCode"].as_i64() {
+                return Ok(matches!(code, 126 | 127));
+            }
+            tokio::time::sleep(START_POLL_INTERVAL).await;
+        }
+        Ok(false)
+    }
 }
 
 #[async_trait]

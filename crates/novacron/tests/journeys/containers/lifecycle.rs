@@ -8,6 +8,7 @@ use crate::support::daemon::{alive, list_dir, pid_of, run_on_host, state_of};
 
 for_each_engine! {
     a_container_goes_through_its_lifecycle
+    a_missing_program_is_an_error_and_not_output
     a_private_image_needs_its_credentials_every_time
     a_short_program_runs_once
     an_image_cannot_borrow_the_layers_of_another
@@ -112,4 +113,13 @@ fn volumes_outlive_the_root_file_system(lab: &mut Fixture) {
     let failed = lab.daemon.vm_until("db", "the failure", |vm| state_of(vm) == "failed");
     assert!(failed["status"]["reason"].as_str().unwrap().contains("status 1"), "{failed:#}");
     lab.run("delete db --yes --force");
+}
+
+fn a_missing_program_is_an_error_and_not_output(lab: &mut Fixture) {
+    lab.import_web_server();
+    lab.launch("web one");
+    let refused = lab.daemon.cli(&["exec", "one", "--", "absent"]);
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.stdout.is_empty() && message.contains("no executable program"), "{refused:?}");
+    lab.daemon.fails_with(126, &["exec", "one", "--", "sh", "-c", "exit 126"]);
 }
