@@ -79,6 +79,20 @@ fn install_gate(dir: &Path) -> io::Result<()> {
     fs::set_permissions(dir, Permissions::from_mode(0o755))
 }
 
+/// Sets the host name in the UTS namespace of a process. Docker cannot change the host name of a
+/// container, and a new container would lose the files of a VM that was only renamed.
+async fn set_hostname(pid: u32, name: &str) -> Result<()> {
+    let script = r#"printf %s "$1" > /proc/sys/kernel/hostname"#;
+    let mut command = tokio::process::Command::new("nsenter");
+    command.arg(format!("--uts=/proc/{pid}/ns/uts")).args(["sh", "-c", script, "sh", name]);
+    let reason = match command.kill_on_drop(true).output().await {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Err(error) => format!("cannot run nsenter: {error}"),
+    };
+    Err(Error::unavailable(format!("cannot set the container's host name: {reason}")))
+}
+
 fn number<T: TryFrom<i64> + Default>(value: &Value) -> T {
     value.as_i64().and_then(|number| T::try_from(number).ok()).unwrap_or_default()
 }
@@ -132,7 +146,12 @@ impl Engine for Docker {
             self.client.post(&path, &config::container(launch, &gate)).await?;
         }
         self.act(dir, "/start").await?;
-        Ok(number(&self.state(dir).await?.unwrap_or_default()["Pid"]))
+        let container = self.client.get(&path(dir, "/json")).await?;
+        let pid: u32 = number(&container["State"]["Pid"]);
+        if pid != 0 && container["Config"]["Hostname"] != launch.hostname.as_str() {
+            set_hostname(pid, &launch.hostname).await?;
+        }
+        Ok(pid)
     }
 
     async fn release(&self, dir: &ContainerDir) -> Result<()> {

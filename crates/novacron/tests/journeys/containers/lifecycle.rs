@@ -10,6 +10,7 @@ for_each_engine! {
     a_container_goes_through_its_lifecycle
     a_missing_program_is_an_error_and_not_output
     a_private_image_needs_its_credentials_every_time
+    a_renamed_container_gets_its_new_host_name_and_keeps_its_files
     a_short_program_runs_once
     an_image_cannot_borrow_the_layers_of_another
     volumes_outlive_the_root_file_system
@@ -122,4 +123,13 @@ fn a_missing_program_is_an_error_and_not_output(lab: &mut Fixture) {
     let message = String::from_utf8_lossy(&refused.stderr);
     assert!(refused.stdout.is_empty() && message.contains("no executable program"), "{refused:?}");
     lab.daemon.fails_with(126, &["exec", "one", "--", "sh", "-c", "exit 126"]);
+}
+
+fn a_renamed_container_gets_its_new_host_name_and_keeps_its_files(lab: &mut Fixture) {
+    lab.import_web_server();
+    lab.launch("web one");
+    lab.sh("one", "echo kept > /tmp/file");
+    lab.run("rename one two");
+    lab.run("restart two");
+    assert_eq!(lab.sh("two", "hostname; cat /tmp/file"), "two\nkept");
 }
