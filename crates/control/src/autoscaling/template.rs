@@ -54,6 +54,7 @@ impl Resource for Template {
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         let mut txn = Txn::new();
+        new.spec.vm.drop_credentials_of_old_registry(&old.spec.vm);
         let stored = old.spec.vm.password_kept_by(&new.spec.vm).cloned();
         if let Some(password) = new.spec.vm.password_mut() {
             *password = request.secret(PASSWORD, password.take(), stored)?;

@@ -136,3 +136,15 @@ fn a_stored_password_is_never_sent_to_another_registry() {
     assert!(matches!(world.get::<Vm>("web").spec.password(), Some(Secret::Sealed { .. })));
     assert!(world.set::<Vm>("web", &settings("b.test/app", json!({"set": true}))).is_err());
 }
+
+#[test]
+fn an_image_in_another_registry_drops_the_credentials() {
+    let mut world = world();
+    let private = json!({"image": "a.test/app", "username": "alice", "password": "pw"});
+    world.create::<Vm>("web", container(&json!({"container": private}))).unwrap();
+    for (image, is_kept) in [("a.test/app:2", true), ("b.test/app", false)] {
+        world.set::<Vm>("web", &json!({"container": {"image": image}})).unwrap();
+        let stored = world.get::<Vm>("web").spec.container.unwrap();
+        assert_eq!((stored.username.is_some(), stored.password.is_some()), (is_kept, is_kept));
+    }
+}

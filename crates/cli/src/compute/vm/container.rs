@@ -54,6 +54,14 @@ impl ContainerArgs {
         image: Option<&str>,
     ) -> Result<Option<Value>> {
         let mut patch = self.settings()?;
+        // The server would take the name for an image on Docker Hub.
+        if let Some(image) = image
+            && is_imported(session, image).await?
+        {
+            let message = format!("VM \"{name}\" cannot change to the imported image \"{image}\"");
+            let hint = format!("create another VM, or write docker.io/library/{image}");
+            return Err(Failure::usage(message).hint(hint));
+        }
         put(&mut patch, "image", image);
         if !self.env.is_empty() {
             let current = session.get(&super::NOUN, name).await?.spec.container;
@@ -108,18 +116,26 @@ pub async fn resolve_image(session: &Session, spec: &mut Value) -> Result<()> {
     let Some(image) = spec["image"].as_str().map(str::to_owned) else {
         return Err(Failure::usage("a container needs an image").hint("give one with --image"));
     };
-    if Name::new(image.as_str()).is_ok() {
-        match session.read(&crate::storage::image::NOUN, &image).await {
-            Ok(_) => return Ok(()),
-            Err(failure) if failure.exit == NOT_FOUND => {}
-            Err(failure) => return Err(failure),
-        }
+    if is_imported(session, &image).await? {
+        return Ok(());
     }
     spec["container"]["image"] = image.into();
     if let Some(fields) = spec.as_object_mut() {
         fields.remove("image");
     }
     Ok(())
+}
+
+/// Whether the project has an image of this name.
+async fn is_imported(session: &Session, image: &str) -> Result<bool> {
+    if Name::new(image).is_err() {
+        return Ok(false);
+    }
+    match session.read(&crate::storage::image::NOUN, image).await {
+        Ok(_) => Ok(true),
+        Err(failure) if failure.exit == NOT_FOUND => Ok(false),
+        Err(failure) => Err(failure),
+    }
 }
 
 pub fn is_container(driver: Option<Driver>) -> bool {

@@ -40,6 +40,7 @@ fn update_spec(
     check_not_deleting_or_migrating(old)?;
     check_immutable(old, &new)?;
     super::driver::check_spec(&new.spec)?;
+    new.spec.drop_credentials_of_old_registry(&old.spec);
     let stored_password = old.spec.password_kept_by(&new.spec);
     super::container::check(request, &mut new.spec, stored_password)?;
     check::round_memory(&mut new.spec);
@@ -81,7 +82,8 @@ fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
     if old.spec.driver != new.spec.driver {
         return Err(immutable_field("spec.driver").hint("create another VM"));
     }
-    if old.spec.image != new.spec.image {
+    let names_registry = new.spec.container.as_ref().is_some_and(|it| it.image.is_some());
+    if old.spec.image != new.spec.image || (old.spec.image.is_some() && names_registry) {
         return Err(immutable_field("spec.image").hint("create another VM"));
     }
     if old.spec.disks != new.spec.disks {

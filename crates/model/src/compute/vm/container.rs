@@ -77,6 +77,18 @@ impl VmSpec {
         self.password().filter(|_| registry(self) == registry(new))
     }
 
+    /// Removes the registry credentials that an update left unchanged from `old`, if the registry
+    /// has changed.
+    pub fn drop_credentials_of_old_registry(&mut self, old: &Self) {
+        let is_stale = old.password_kept_by(self).is_none() && self.password() == old.password();
+        if let (Some(new), Some(old)) = (&mut self.container, &old.container)
+            && is_stale
+            && new.username == old.username
+        {
+            (new.username, new.password) = (None, None);
+        }
+    }
+
     /// The field that holds [`Self::password`], if the VM has either kind of settings.
     pub fn password_mut(&mut self) -> Option<&mut Option<Secret>> {
         match &mut self.container {

@@ -13,6 +13,7 @@ for_each_engine! {
     a_renamed_container_gets_its_new_host_name_and_keeps_its_files
     a_short_program_runs_once
     an_image_cannot_borrow_the_layers_of_another
+    set_never_takes_an_imported_image_for_one_on_docker_hub
     volumes_outlive_the_root_file_system
 }
 
@@ -132,4 +133,11 @@ fn a_renamed_container_gets_its_new_host_name_and_keeps_its_files(lab: &mut Fixt
     lab.run("rename one two");
     lab.run("restart two");
     assert_eq!(lab.sh("two", "hostname; cat /tmp/file"), "two\nkept");
+}
+
+fn set_never_takes_an_imported_image_for_one_on_docker_hub(lab: &mut Fixture) {
+    lab.import_web_server();
+    lab.launch("web one");
+    let message = lab.daemon.fails_with(2, &["set", "one", "--image", "web"]);
+    assert!(message.contains("cannot change to the imported image"), "{message}");
 }
