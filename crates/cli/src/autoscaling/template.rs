@@ -1,11 +1,12 @@
 //! `novacron template …`
 
 use clap::{ArgGroup, Args};
+use novacron_model::compute::driver::Driver;
 use novacron_model::{Bytes, Object, Template};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::args::{memory_size, put, whole_mib};
+use crate::args::{memory_size, put, typed, whole_mib};
 use crate::failure::Result;
 use crate::table::{Column, lines, seconds, size, text};
 use crate::verbs::{Help, Resource};
@@ -23,7 +24,7 @@ impl Resource for Template {
         Column::number("Version", |template| text(&template.status.version)),
         Column::number("CPUs", |template| text(&template.spec.vm.cpus)),
         Column::number("Memory", |template| size(template.spec.vm.memory)),
-        Column::new("Image", |template| text(&template.spec.vm.image)),
+        Column::new("Image", image),
         Column::new("From", |template| text(&template.spec.from.as_ref().map(|from| &from.vm))),
         Column::detail("Problem", |template| text(&template.status.reason)),
         Column::detail("Versions", versions),
@@ -49,7 +50,9 @@ impl Resource for Template {
 }
 
 #[derive(Debug, Clone, Args, Serialize)]
-#[command(group = ArgGroup::new("source").args(["from", "image"]).required(true))]
+#[command(
+    group = ArgGroup::new("source").args(["from", "image", "container_image"]).required(true)
+)]
 pub struct CreateFlags {
     #[command(flatten)]
     flags: Flags,
@@ -58,7 +61,8 @@ pub struct CreateFlags {
 #[derive(Debug, Clone, Args, Serialize)]
 pub struct Flags {
     /// Copy this VM's definition, labels and disks
-    #[arg(long, value_name = "VM", conflicts_with_all = ["image", "cpus", "memory"])]
+    #[arg(long, value_name = "VM")]
+    #[arg(conflicts_with_all = ["image", "container_image", "driver", "cpus", "memory"])]
     from: Option<String>,
     /// Do not copy the disks: members start from the VM's image
     #[arg(long, requires = "from")]
@@ -66,6 +70,12 @@ pub struct Flags {
     /// Image that members boot
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
+    /// Image in a registry that members run as containers (docker.io/library/nginx:1.27)
+    #[arg(long, value_name = "REFERENCE", conflicts_with = "image")]
+    container_image: Option<String>,
+    /// Driver that runs the members: qemu, containerd, docker or xen [default: qemu]
+    #[arg(long, value_parser = typed::<Driver>)]
+    driver: Option<Driver>,
     /// Number of virtual CPUs of each member
     #[arg(long, value_name = "N")]
     cpus: Option<u32>,
@@ -81,10 +91,20 @@ impl Flags {
         }
         let mut vm = json!({});
         put(&mut vm, "image", self.image.clone());
+        if let Some(reference) = &self.container_image {
+            vm = json!({"image": null, "container": {"image": reference}});
+        }
+        put(&mut vm, "driver", self.driver.map(Driver::as_str));
         put(&mut vm, "cpus", self.cpus);
         put(&mut vm, "memory", self.memory.map(whole_mib));
         if vm == json!({}) { vm } else { json!({"vm": vm}) }
     }
+}
+
+fn image(template: &Object<Template>) -> String {
+    let vm = &template.spec.vm;
+    let reference = vm.container.as_ref().and_then(|container| container.image.clone());
+    reference.unwrap_or_else(|| text(&vm.image))
 }
 
 fn versions(template: &Object<Template>) -> String {

@@ -197,6 +197,10 @@ fn check(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
     if spec.labels.contains_key(LABEL) {
         return Err(Error::invalid("spec.labels", format!("the label {LABEL} is reserved")));
     }
+    if spec.vm.driver.is_remote() {
+        let message = format!("driver {} does not support scaling group templates", spec.vm.driver);
+        return Err(Error::unsupported(message).at("spec.vm.driver"));
+    }
     let has_image = spec.vm.image.is_some() || spec.vm.container.is_some();
     if !has_image && spec.vm.disks.is_empty() && spec.vm.cdroms.is_empty() {
         return Err(Error::invalid("spec.vm.image", "the template has nothing to boot from")

@@ -120,3 +120,10 @@ fn a_mac_address_is_unique_on_its_network() {
     world.create::<Vm>("first", spec.clone()).unwrap();
     assert!(error_text(world.create::<Vm>("second", spec)).contains("is used by VM \"first\""));
 }
+
+#[test]
+fn a_template_for_a_remote_hypervisor_is_refused_with_the_name_of_its_driver() {
+    let spec = json!({"vm": {"driver": "vsphere", "remote": {"template": "Debian"}}});
+    let error = error_text(World::single().create::<Template>("app", spec));
+    assert!(error.contains("driver vsphere does not support"), "{error}");
+}

@@ -29,7 +29,7 @@ pub fn web_server() -> Value {
 pub struct Fixture {
     pub daemon: Daemon,
     pub host: ContainerHost,
-    driver: &'static str,
+    pub driver: &'static str,
 }
 
 impl Fixture {

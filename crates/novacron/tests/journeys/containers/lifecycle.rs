@@ -12,6 +12,7 @@ for_each_engine! {
     a_private_image_needs_its_credentials_every_time
     a_renamed_container_gets_its_new_host_name_and_keeps_its_files
     a_short_program_runs_once
+    a_template_changes_its_image_in_a_registry
     an_image_cannot_borrow_the_layers_of_another
     set_never_takes_an_imported_image_for_one_on_docker_hub
     volumes_outlive_the_root_file_system
@@ -140,4 +141,11 @@ fn set_never_takes_an_imported_image_for_one_on_docker_hub(lab: &mut Fixture) {
     lab.launch("web one");
     let message = lab.daemon.fails_with(2, &["set", "one", "--image", "web"]);
     assert!(message.contains("cannot change to the imported image"), "{message}");
+}
+
+fn a_template_changes_its_image_in_a_registry(lab: &mut Fixture) {
+    let driver = lab.driver;
+    lab.run(&format!("template create app --driver {driver} --container-image a.test/app:1"));
+    lab.run("template set app --container-image a.test/app:2");
+    assert!(lab.run("template show app").contains("a.test/app:2"));
 }
