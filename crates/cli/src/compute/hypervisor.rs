@@ -109,7 +109,7 @@ pub enum HypervisorCommand {
         /// Name of the VM in the current project
         vm: String,
         /// Do not ask for confirmation
-        #[arg(long)]
+        #[arg(long, short)]
         yes: bool,
     },
     /// Disconnect hypervisors that have no managed VMs; nothing on them changes
@@ -151,7 +151,8 @@ pub struct HypervisorSettings {
     /// Network or virtual switch that new VMs may use; may be repeated, the first is the default
     #[arg(long = "network", value_name = "NETWORK")]
     networks: Vec<String>,
-    /// Datastore or directory for new VMs [default: chosen by the driver]
+    /// Datastore or directory for new VMs; an empty name restores the default [default: chosen by
+    /// the driver]
     #[arg(long)]
     datastore: Option<String>,
     #[command(flatten)]
@@ -173,7 +174,9 @@ impl HypervisorSettings {
         }
         put(&mut spec, "projects", Some(self.projects.clone()).filter(|it| !it.is_empty()));
         put(&mut spec, "networks", Some(self.networks.clone()).filter(|it| !it.is_empty()));
-        put(&mut spec, "datastore", self.datastore.clone());
+        if let Some(name) = &self.datastore {
+            spec["datastore"] = if name.is_empty() { Value::Null } else { json!(name) };
+        }
         Ok(spec)
     }
 }

@@ -1,8 +1,9 @@
 //! The everyday verbs, discovery and adoption.
 
+use novacron_lab::VsphereSimulator;
 use serde_json::json;
 
-use super::fixture::{FIRST, Fixture, SECOND};
+use super::fixture::{FIRST, Fixture, SECOND, with_password};
 
 #[test]
 fn a_vm_goes_through_its_whole_lifecycle() {
@@ -129,4 +130,25 @@ fn a_standalone_esxi_host_works_without_clones() {
     fixture.run("start web");
     assert!(fixture.fails_with(1, "clone web copy").contains("cannot clone"));
     fixture.run("delete web copy --force --yes");
+}
+
+#[test]
+fn a_vm_is_not_adopted_again_through_a_second_registration() {
+    let fixture = Fixture::start(&[]);
+    let args = fixture.simulator.add_args("vc2");
+    assert!(with_password(&fixture.daemon, &args, VsphereSimulator::PASSWORD).status.success());
+    fixture.run(&format!("hypervisor adopt vc1 {FIRST} --name db"));
+    let again = format!("hypervisor adopt vc2 {FIRST} --name again");
+    assert!(fixture.fails_with(4, &again).contains("managed already"));
+    fixture.run(&format!("hypervisor adopt vc2 {SECOND} --name other"));
+    fixture.run("hypervisor release vc1 db -y");
+    fixture.run(&again);
+}
+
+#[test]
+fn an_empty_datastore_restores_the_default() {
+    let fixture = Fixture::start(&[]);
+    fixture.run("hypervisor set vc1 --datastore absent");
+    fixture.daemon.run(&["hypervisor", "set", "vc1", "--datastore", ""]);
+    fixture.run("create web --driver vsphere --cpus 1 --memory 256MiB --disk 1GiB");
 }

@@ -1,9 +1,10 @@
 //! Adoption and release: NovaCron starts or stops managing a VM, which itself does not change.
 
 use novacron_model::compute::hypervisor::discovered::{self, object_name};
+use novacron_model::compute::hypervisor::inventory::VmInfo;
 use novacron_model::compute::hypervisor::{AdoptRequest, ReleaseRequest, to_label};
 use novacron_model::compute::vm::remote::{RemoteSpec, RemoteStatus};
-use novacron_model::compute::vm::{VmSpec, VmStatus};
+use novacron_model::compute::vm::{VmSpec, VmState, VmStatus};
 use novacron_model::request::DraftMeta;
 use novacron_model::text::excerpt;
 use novacron_model::{Error, Hypervisor, Name, Object, Result, Snapshot, Vm, key};
@@ -41,6 +42,10 @@ pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Resu
     if let Some(vm) = object::indexed::<Vm>(state, VMS_INDEX, name).iter().find(is_linked) {
         return Err(refused(&format!("is managed already, as VM \"{}\"", vm.name())));
     }
+    if let Some((other, vm)) = managed_elsewhere(request, name, found) {
+        let reason = format!("is managed already, as VM \"{vm}\" of hypervisor \"{other}\"");
+        return Err(refused(&reason).hint("release it there first"));
+    }
     let host = hypervisor::hosts(state, name).into_iter().find(|(_, it)| it.host.id == found.host);
     let (Some(run), Some((host, _))) = (run_state(found), host) else {
         return Err(refused("is in an unknown state").hint("check its host and its files"));
@@ -74,6 +79,25 @@ pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Resu
     };
     object::put_section(&mut txn, state, &vm_key, REMOTE, &status, vec![counterpart])?;
     Ok(Admitted::done(txn))
+}
+
+/// The names of another hypervisor and of its VM that manages `found`. A VM is discovered twice if
+/// a server is registered twice, or both a vCenter server and its host. A replica of a VM may have
+/// the same UUID, but has other disks.
+fn managed_elsewhere(request: &Request<'_>, own: &str, found: &VmInfo) -> Option<(String, String)> {
+    let is_same = |info: &VmInfo| {
+        let paths = info.disks.iter().map(|disk| &disk.path);
+        info.uuid == found.uuid && paths.eq(found.disks.iter().map(|disk| &disk.path))
+    };
+    let manages = |vm: &&Object<Vm>| {
+        let info = vm.status.remote.as_ref().and_then(|remote| remote.vm.as_ref());
+        vm.status.state != VmState::Failed && info.is_some_and(is_same)
+    };
+    let all = object::list::<Hypervisor>(request.state, None);
+    all.iter().filter(|other| other.name() != own).find_map(|other| {
+        let vms = object::indexed::<Vm>(request.state, VMS_INDEX, other.name());
+        vms.iter().find(manages).map(|vm| (other.name().to_owned(), vm.name().to_owned()))
+    })
 }
 
 /// Removes a VM and its snapshots from the request's project. It also works while the hypervisor
