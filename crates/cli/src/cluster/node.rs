@@ -178,7 +178,9 @@ fn per_driver(
     format: fn(&HypervisorReport) -> String,
 ) -> String {
     let drivers = node.status.report.iter().flat_map(|report| &report.hypervisors);
-    text(&drivers.map(format).collect::<Vec<_>>().join(separator))
+    let mut values: Vec<String> = drivers.map(format).filter(|value| !value.is_empty()).collect();
+    values.dedup();
+    text(&values.join(separator))
 }
 
 /// `qemu 7.2.9 (tcg)`
