@@ -13,6 +13,7 @@
 //! files, commands) goes through [`AgentHandle`] and bypasses the store.
 
 mod actors;
+mod assigned_watch;
 mod assignments;
 mod backup;
 pub mod cluster;

@@ -4,7 +4,7 @@
 //! A guest starts with the right affinity. Its threads move when a VM pins or releases CPUs. One
 //! loop maintains the affinity of all guests, including those that an earlier daemon started.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use novacron_driver::{Affinity, CpuAffinity, GuestCell};
 use novacron_model::cluster::node::Cell;
 use novacron_model::compute::vm::{CellShare, NumaPolicy, VmSpec};
 use novacron_model::{Bytes, CpuSet, Object, Vm, key};
-use novacron_store::{Snapshot, object};
-use tokio::time::sleep;
+use novacron_store::{Key, Snapshot, object};
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use crate::assignments::select_assigned;
+use crate::assigned_watch::{AssignedWatch, Wake};
 use crate::compute::vm::observe;
 use crate::node::Node;
 
@@ -30,30 +30,38 @@ pub(crate) async fn run(node: Arc<Node>) {
     if all_cpus(&node.config.host.cells).is_empty() {
         return;
     }
-    let mut known = HashMap::new();
+    let (mut watch, mut wake) = (AssignedWatch::new(&node), Wake::Relist);
+    // Decoding all VMs for every change would dominate the daemon's CPU time on a busy node.
+    let mut vms: BTreeMap<Key, Object<Vm>> = BTreeMap::new();
+    let (mut known, mut relist_at) = (HashMap::new(), Instant::now());
     loop {
         let state = node.store.snapshot();
-        let mut placed = node.store.watch(select_assigned(&node), state.revision());
-        apply_affinities(&node, &state, affinity, &mut known).await;
-        tokio::select! {
-            () = node.shutdown.cancelled() => return,
-            () = sleep(node.config.timing.relist) => {}
-            changes = placed.next() => if changes.is_none() { return },
+        if wake == Wake::Relist {
+            vms.clear();
+            relist_at = Instant::now() + node.config.timing.relist;
         }
+        for key in wake.keys::<Vm>(&node, &state) {
+            match object::by_key::<Vm>(&state, key.as_str()) {
+                Ok(Some(vm)) => vms.insert(key, vm),
+                _ => vms.remove(&key),
+            };
+        }
+        apply_affinities(&node, &vms, affinity, &mut known).await;
+        let Some(next) = watch.wait(&node, relist_at).await else { return };
+        wake = next;
         sleep(PAUSE).await;
     }
 }
 
 async fn apply_affinities(
     node: &Node,
-    state: &Snapshot,
+    vms: &BTreeMap<Key, Object<Vm>>,
     affinity: &dyn Affinity,
     known: &mut HashMap<Uuid, (Handle, CpuAffinity)>,
 ) {
-    let vms = node_vms(node, state);
-    let pinned_cpus = pinned(node, &vms);
+    let pinned_cpus = pinned(node, vms.values());
     let mut applied = HashMap::new();
-    for vm in vms.iter().filter(|vm| vm.spec.driver.is_qemu() && is_placed_on(node, vm)) {
+    for vm in vms.values().filter(|vm| vm.spec.driver.is_qemu() && is_placed_on(node, vm)) {
         let runtime = vm.status.runtime.as_ref().filter(|runtime| runtime.started.is_some());
         let Some(handle) = runtime.and_then(observe::handle) else { continue };
         let desired = (handle, cpu_affinity(&node.config.host.cells, vm, &pinned_cpus));
@@ -71,27 +79,22 @@ async fn apply_affinities(
 /// The CPU affinity of a guest that starts now; `None` if it is unrestricted.
 pub(crate) fn for_new_guest(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Option<CpuAffinity> {
     let cells = &node.config.host.cells;
-    let (host_cpus, affinity) =
-        (all_cpus(cells), cpu_affinity(cells, vm, &pinned(node, &node_vms(node, state))));
+    let vms = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
+    let (host_cpus, affinity) = (all_cpus(cells), cpu_affinity(cells, vm, &pinned(node, &vms)));
     let anywhere =
         affinity.emulator == host_cpus && affinity.vcpus.iter().all(|cpus| *cpus == host_cpus);
     (!anywhere).then_some(affinity)
 }
 
-/// All VMs indexed under this node.
-fn node_vms(node: &Node, state: &Snapshot) -> Vec<Object<Vm>> {
-    object::indexed::<Vm>(state, key::NODE_INDEX, node.name())
-}
-
 /// The host CPUs that are pinned to a VM, including VMs that are migrating here.
-fn pinned(node: &Node, vms: &[Object<Vm>]) -> CpuSet {
+fn pinned<'a>(node: &Node, vms: impl IntoIterator<Item = &'a Object<Vm>>) -> CpuSet {
     let incoming = |vm: &Object<Vm>| {
         let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
         migration.map(|migration| migration.cells.clone())
     };
     let own =
         |vm: &Object<Vm>| if is_placed_on(node, vm) { shares(vm).to_vec() } else { Vec::new() };
-    let shares = vms.iter().flat_map(|vm| incoming(vm).unwrap_or_else(|| own(vm)));
+    let shares = vms.into_iter().flat_map(|vm| incoming(vm).unwrap_or_else(|| own(vm)));
     shares.fold(CpuSet::new(), |all, share| all.or(&share.pinned))
 }
 

@@ -16,11 +16,9 @@ use std::time::Duration;
 
 use novacron_model::network::balancer::target::{MEMBERSHIPS, Membership};
 use novacron_model::network::balancer::{PLACEMENT, PROXY, ProxyReport};
-use novacron_model::{Error, Kind, Result, key};
-use novacron_store::{Key, Snapshot, Txn, Watch};
-use tokio::time::sleep;
+use novacron_model::{Error, Result, key};
+use novacron_store::{Key, Snapshot, Txn};
 
-use crate::assignments::select_assigned;
 use crate::node::Node;
 use crate::report;
 
@@ -49,38 +47,6 @@ pub(crate) fn memberships(state: &Snapshot, vm: &Key) -> Vec<Membership> {
     let prefix = key::section(vm.as_str(), &format!("{MEMBERSHIPS}/"));
     let records = state.scan(&prefix, &prefix);
     records.filter_map(|record| serde_json::from_str(record.value.get()).ok()).collect()
-}
-
-/// The keys of this node's objects of one kind.
-fn assigned<K: Kind>(node: &Node, state: &Snapshot) -> Vec<Key> {
-    let prefix = key::prefix::<K>(None);
-    let mut keys = state.indexed(key::NODE_INDEX, node.name(), "");
-    keys.retain(|key| key.as_str().starts_with(&prefix));
-    keys
-}
-
-/// Wakes a loop when an object on this node changes.
-struct Changes(Watch);
-
-impl Changes {
-    fn new(node: &Node) -> Self {
-        Self(node.store.watch(select_assigned(node), node.store.snapshot().revision()))
-    }
-
-    /// Waits for a change, or for `timeout`. Returns `false` if the agent or the store shuts down.
-    async fn wait(&mut self, node: &Node, timeout: Duration) -> bool {
-        tokio::select! {
-            biased;
-            () = node.shutdown.cancelled() => return false,
-            changes = self.0.next() => match changes {
-                None => return false,
-                Some(Err(_)) => *self = Self::new(node),
-                Some(Ok(_)) => {}
-            },
-            () = sleep(timeout) => {}
-        }
-        true
-    }
 }
 
 /// A transaction that writes a proxy's report, unless the load balancer has moved.

@@ -11,8 +11,10 @@ use novacron_model::network::balancer::target::{
 use novacron_model::{Error, Member, Result, Vm, key};
 use novacron_store::{Key, Snapshot, object};
 use sha2::{Digest, Sha256};
+use tokio::time::Instant;
 
-use super::{Changes, RETRY_DELAY, assigned, commit, memberships};
+use super::{RETRY_DELAY, commit, memberships};
+use crate::assigned_watch::{AssignedWatch, Wake};
 use crate::compute::vm::handle_of;
 use crate::node::Node;
 use crate::report;
@@ -21,18 +23,21 @@ use crate::report;
 const ATTEMPTS: u8 = 8;
 
 pub(super) async fn run(node: Arc<Node>) {
-    let mut changes = Changes::new(&node);
+    let mut watch = AssignedWatch::new(&node);
+    let (mut wake, mut relist_at) = (Wake::Relist, Instant::now());
     loop {
-        let (state, mut delay) = (node.store.snapshot(), node.config.timing.relist);
-        for key in assigned::<Vm>(&node, &state) {
+        let state = node.store.snapshot();
+        if wake == Wake::Relist {
+            relist_at = Instant::now() + node.config.timing.relist;
+        }
+        for key in wake.keys::<Vm>(&node, &state) {
             if let Err(error) = reconcile(&node, &state, &key).await {
                 tracing::debug!(%key, %error, "cannot forward a port for a load balancer");
-                delay = RETRY_DELAY;
+                relist_at = relist_at.min(Instant::now() + RETRY_DELAY);
             }
         }
-        if !changes.wait(&node, delay).await {
-            return;
-        }
+        let Some(next) = watch.wait(&node, relist_at).await else { return };
+        wake = next;
     }
 }
 

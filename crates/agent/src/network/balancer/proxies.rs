@@ -8,11 +8,12 @@ use std::time::Duration;
 use novacron_model::{LoadBalancer, Object};
 use novacron_proxy::acme::Directory;
 use novacron_store::{Key, object};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::host::Proxy;
 use super::runner::Runner;
-use super::{Changes, assigned};
+use crate::assigned_watch::{AssignedWatch, assigned};
 use crate::node::Node;
 
 /// How often a proxy is observed, and so how soon a dead one is restarted.
@@ -37,7 +38,7 @@ impl Proxies {
 }
 
 pub(crate) async fn run(node: Arc<Node>, settings: ProxySettings) {
-    let mut changes = Changes::new(&node);
+    let mut watch = AssignedWatch::new(&node);
     let mut runners = BTreeMap::new();
     let entries = std::fs::read_dir(&settings.directory).into_iter().flatten().flatten();
     let leftovers: Vec<Uuid> =
@@ -47,7 +48,7 @@ pub(crate) async fn run(node: Arc<Node>, settings: ProxySettings) {
     }
     loop {
         let delay = Box::pin(reconcile_all(&node, &settings, &mut runners)).await;
-        if !changes.wait(&node, delay).await {
+        if watch.wait(&node, Instant::now() + delay).await.is_none() {
             return;
         }
     }

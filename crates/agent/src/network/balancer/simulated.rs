@@ -7,12 +7,14 @@ use novacron_model::network::balancer::target::{Target, TargetMode, TargetReport
 use novacron_model::network::balancer::{ProxyReport, TargetState};
 use novacron_model::{LoadBalancer, Result};
 use novacron_store::{Key, Snapshot, object};
+use tokio::time::Instant;
 
-use super::{Changes, RETRY_DELAY, assigned, commit, report_txn};
+use super::{RETRY_DELAY, commit, report_txn};
+use crate::assigned_watch::{AssignedWatch, assigned};
 use crate::node::Node;
 
 pub(super) async fn run(node: Arc<Node>) {
-    let mut changes = Changes::new(&node);
+    let mut watch = AssignedWatch::new(&node);
     loop {
         let (state, mut delay) = (node.store.snapshot(), node.config.timing.relist);
         for key in assigned::<LoadBalancer>(&node, &state) {
@@ -21,7 +23,7 @@ pub(super) async fn run(node: Arc<Node>) {
                 delay = RETRY_DELAY;
             }
         }
-        if !changes.wait(&node, delay).await {
+        if watch.wait(&node, Instant::now() + delay).await.is_none() {
             return;
         }
     }
