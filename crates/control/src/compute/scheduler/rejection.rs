@@ -77,6 +77,7 @@ impl fmt::Display for Rejection<'_> {
             }
             Self::NoZone(group) => write!(f, "it has no zone, which group \"{group}\" requires"),
             Self::Memory(requested) => write!(f, "it has less than {requested} of memory left"),
+            Self::Cpus(1) => f.write_str("it has no CPU left"),
             Self::Cpus(requested) => write!(f, "it has less than {requested} CPUs left"),
             Self::Cells(misfit) => misfit.fmt(f),
             Self::Devices(class, 1) => write!(f, "it has no free device of class \"{class}\""),
