@@ -2893,7 +2893,7 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Shows the trace of the request that began a task.
+         * Shows the trace of the request that started a task.
          * @description Each node keeps its recent spans in memory, so an old trace is empty.
          */
         get: operations["get_task_trace"];
@@ -4416,7 +4416,7 @@ export interface components {
             resolved?: components["schemas"]["Time"] | null;
             /** @description The names of the silences that suppress notifications of the alert. */
             silenced_by?: string[];
-            /** @description One sentence that says what is wrong. */
+            /** @description A one-sentence description of the problem. */
             summary: string;
             /** @description When the summary was written. */
             updated: components["schemas"]["Time"];
@@ -4598,7 +4598,7 @@ export interface components {
             error?: string | null;
         };
         /**
-         * @description What a rule, route, silence or alert covers. Objects with scope `cluster` are stored in the
+         * @description The scope of a rule, route, silence or alert. Objects with scope `cluster` are stored in the
          *     default project, and every operation on them needs its permission system-wide.
          * @enum {string}
          */
@@ -4811,7 +4811,7 @@ export interface components {
             /** @description When the cluster was recovered. */
             since: components["schemas"]["Time"];
         };
-        /** @description What a node drain did to a VM, recorded so that it can be reverted. */
+        /** @description A node drain's effect on a VM, recorded so that it can be reverted. */
         Away: {
             /**
              * Format: int64
@@ -5240,7 +5240,7 @@ export interface components {
             summary: string;
         };
         /**
-         * @description What counts as a node's load.
+         * @description The measure of a node's load.
          * @enum {string}
          */
         BalanceLoad: "allocated" | "measured" | "forecast";
@@ -5568,7 +5568,7 @@ export interface components {
             reason: string;
             volume: components["schemas"]["ObjectRef"];
         };
-        /** @description What a node observed of a booting guest. */
+        /** @description A node's observations of a booting guest. */
         BootProbe: {
             /**
              * Format: int64
@@ -5883,7 +5883,7 @@ export interface components {
             /** @description An absolute path in the container. */
             path: string;
         };
-        /** @description What a container runs. Changes take effect at the next start. */
+        /** @description A container's workload. Changes take effect at the next start. */
         ContainerSpec: {
             /**
              * @description Replaces the image's command. The image's entry point, if it has one, receives it as its
@@ -5903,7 +5903,7 @@ export interface components {
             /** @description The user name for the registry. */
             username?: string | null;
         };
-        /** @description What a container runs. Changes take effect at the next start. */
+        /** @description A container's workload. Changes take effect at the next start. */
         ContainerSpecPatch: {
             command?: string[] | null;
             env?: string[] | null;
@@ -6516,7 +6516,7 @@ export interface components {
             step: components["schemas"]["Seconds"];
         };
         /**
-         * @description What boots the machine.
+         * @description The machine's firmware.
          * @enum {string}
          */
         Firmware: "bios" | "uefi" | "uefi_secure";
@@ -6591,6 +6591,8 @@ export interface components {
         FloatingIpStatus: {
             binding?: components["schemas"]["FloatingIpBinding"] | null;
             holder?: components["schemas"]["FloatingIpHolder"] | null;
+            /** @description Why the floating IP is not in effect. Derived when read. */
+            reason?: string | null;
         };
         FloatingIpTarget: {
             /** @description The host address of the VM's port. */
@@ -6632,7 +6634,7 @@ export interface components {
              */
             value: number;
         };
-        /** @description What to forecast: exactly one of `vm`, `node`, `query` and `series`. */
+        /** @description The series to forecast: exactly one of `vm`, `node`, `query` and `series`. */
         ForecastRequest: {
             at?: components["schemas"]["Time"] | null;
             horizon?: components["schemas"]["Seconds"] | null;
@@ -7238,7 +7240,7 @@ export interface components {
             name?: components["schemas"]["Name"] | null;
             /** @description A network that is not listed maps to the one with its name, or else to the default network. */
             networks?: components["schemas"]["ImportNetwork"][];
-            /** @description Give the NICs new MAC addresses, as for a copy that runs beside the original. */
+            /** @description Give the NICs new MAC addresses, as for a copy that runs alongside the original. */
             new_macs?: boolean;
             nic_model?: components["schemas"]["NicModel"] | null;
             pool?: components["schemas"]["Name"] | null;
@@ -7561,7 +7563,7 @@ export interface components {
             status: components["schemas"]["MemberStatus"];
         };
         /**
-         * @description What a running member must pass to be healthy.
+         * @description The health check for running members.
          * @enum {string}
          */
         MemberCheck: "auto" | "agent" | "running";
@@ -8187,6 +8189,8 @@ export interface components {
         };
         /** @description Host inventory, reported by the agent at startup and after changes. */
         NodeReport: {
+            /** @description The node's own IPv4 addresses, which cannot be floating IPs. Sorted. */
+            addresses?: string[];
             /** @description Changes with every boot of the host. */
             boot_id: string;
             /** @description NUMA cells, sorted by number. */
@@ -8405,7 +8409,7 @@ export interface components {
             field: string;
             /** @description Why applying it to the running guest failed, if that was attempted. */
             reason?: string | null;
-            /** @description What changes: `memory 4 → 8 GiB`. */
+            /** @description A description of the change: `memory 4 → 8 GiB`. */
             text: string;
         };
         /** @description Where the VM runs. */
@@ -8686,7 +8690,7 @@ export interface components {
             status: number;
             /** @description The reason phrase of `status`. */
             title: string;
-            /** @description Always `about:blank`: `code` tells kinds of problems apart. */
+            /** @description Always `about:blank`: `code` identifies the kind of problem. */
             type: string;
         };
         Profile: {
@@ -9263,7 +9267,7 @@ export interface components {
         };
         /** @enum {string} */
         RemotePowerState: "running" | "paused" | "stopped" | "unknown";
-        /** @description Where and from what a VM is created on a remote hypervisor. It cannot be changed. */
+        /** @description The location and source of a new VM on a remote hypervisor. It cannot be changed. */
         RemoteSpec: {
             /** @description The sizes of its disks, which count against the storage quota. Defaults to one empty disk. */
             disks?: components["schemas"]["Bytes"][];
@@ -9273,7 +9277,7 @@ export interface components {
             /** @description The name or ID of a template on the hypervisor. The VM gets its disks, NICs and firmware. */
             template?: string | null;
         };
-        /** @description Where and from what a VM is created on a remote hypervisor. It cannot be changed. */
+        /** @description The location and source of a new VM on a remote hypervisor. It cannot be changed. */
         RemoteSpecPatch: {
             disks?: components["schemas"]["Bytes"][] | null;
             hypervisor?: components["schemas"]["Name"] | null;
@@ -10827,7 +10831,7 @@ export interface components {
             inputs: number;
             /** @description Those for which the model is used; its baseline is used for the others. */
             inputs_using_model: number;
-            /** @description What the errors measure. They are shares: 1 is 100 %. */
+            /** @description The error metric. Errors are fractions: 1 is 100 %. */
             measure: string;
             to: components["schemas"]["Time"];
             /**
@@ -11976,7 +11980,7 @@ export interface operations {
             query?: {
                 /** @description Percentage points by which to reduce the imbalance. */
                 gain?: number;
-                /** @description What counts as a node's load; `allocated` by default. */
+                /** @description The measure of a node's load; `allocated` by default. */
                 load?: "allocated" | "measured" | "forecast";
                 /** @description The most migrations; never more than 32. */
                 max_moves?: number;
