@@ -77,6 +77,7 @@ fn place(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
         return Ok(());
     }
     let rows = placement.node.iter().map(|node| row(index::NODE, node)).collect();
+    require_unchanged_record(txn, state, &key::section(key, PLACEMENT));
     object::put_section(txn, state, key, PLACEMENT, &placement, rows)?;
     match (balancer.status.node(), &placement.node) {
         (Some(from), Some(to)) if from != to => {
