@@ -143,7 +143,9 @@ fn an_image_in_another_registry_drops_the_credentials() {
     let private = json!({"image": "a.test/app", "username": "alice", "password": "pw"});
     world.create::<Vm>("web", container(&json!({"container": private}))).unwrap();
     for (image, is_kept) in [("a.test/app:2", true), ("b.test/app", false)] {
-        world.set::<Vm>("web", &json!({"container": {"image": image}})).unwrap();
+        let mut changed = json!(world.get::<Vm>("web").spec.container);
+        changed["image"] = image.into();
+        world.set::<Vm>("web", &json!({"container": changed})).unwrap();
         let stored = world.get::<Vm>("web").spec.container.unwrap();
         assert_eq!((stored.username.is_some(), stored.password.is_some()), (is_kept, is_kept));
     }
