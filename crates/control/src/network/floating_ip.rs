@@ -188,7 +188,6 @@ fn claim_address(
             .hint("an administrator creates one with `novacron address-pool create`"));
     }
     let requested = spec.address;
-    reject_node_address(state, requested)?;
     let of_nodes = node_addresses(state);
     let is_free = |address: &Ipv4Addr| {
         !of_nodes.contains_key(address) && allocate::is_free(state, &row(ADDRESS, address))

@@ -142,10 +142,12 @@ fn an_address_that_a_node_gains_is_neither_reserved_nor_attached() {
     for error in [
         error_text(world.set::<FloatingIp>("early", &json!({"vm": "web"}))),
         error_text(world.create::<LoadBalancer>("shop", balancer)),
-        error_text(world.create::<FloatingIp>("late", json!({"address": "192.0.2.11"}))),
     ] {
         assert!(error.contains("is an address of a node"), "{error}");
     }
+    // The error must not let a tenant probe for the nodes' addresses.
+    let error = error_text(world.create::<FloatingIp>("late", json!({"address": "192.0.2.11"})));
+    assert!(error.contains("not a free address"), "{error}");
     world.create::<FloatingIp>("any", json!({})).unwrap();
     assert_eq!(world.get::<FloatingIp>("any").spec.address, "192.0.2.12".parse().ok());
     assert!(world.create::<FloatingIp>("more", json!({})).is_err());
