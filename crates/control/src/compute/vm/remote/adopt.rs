@@ -86,8 +86,11 @@ pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Resu
 /// the same UUID, but has other disks.
 fn managed_elsewhere(request: &Request<'_>, own: &str, found: &VmInfo) -> Option<(String, String)> {
     let is_same = |info: &VmInfo| {
-        let paths = info.disks.iter().map(|disk| &disk.path);
-        info.uuid == found.uuid && paths.eq(found.disks.iter().map(|disk| &disk.path))
+        // One inventory may not yet show a disk that was added or removed.
+        let shares_disk =
+            info.disks.iter().any(|disk| found.disks.iter().any(|other| other.path == disk.path));
+        info.uuid == found.uuid
+            && (shares_disk || (info.disks.is_empty() && found.disks.is_empty()))
     };
     let manages = |vm: &&Object<Vm>| {
         let info = vm.status.remote.as_ref().and_then(|remote| remote.vm.as_ref());
