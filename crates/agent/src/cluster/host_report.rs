@@ -1,6 +1,7 @@
 //! Status reports for the node and its pools.
 
 use std::collections::HashMap;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use novacron_model::cluster::node::{HypervisorReport, NodeReport};
 use novacron_model::storage::pool::{self, PoolNode, PoolUsage};
 use novacron_model::{Error, Kind, Node as NodeKind, Object, Pool as PoolKind, Result, Time, key};
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 use uuid::Uuid;
@@ -23,6 +24,12 @@ const FREE_SPACE_DIVISOR: u64 = 100;
 /// How long a pool may take to respond. A pool on a mount whose server is gone never does.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Reading the node's addresses runs a program, and every node's changes wake this loop.
+const ADDRESSES_MAX_AGE: Duration = Duration::from_secs(5);
+
+/// The node's addresses, and when they were read.
+type Addresses = Option<(Instant, Vec<Ipv4Addr>)>;
+
 /// Unfinished usage queries, by pool uid. A query on a hung mount never returns, so each pool gets
 /// at most one.
 type UsageQueries = HashMap<Uuid, AbortOnDropHandle<Result<PoolUsage>>>;
@@ -32,8 +39,9 @@ pub(crate) async fn run(node: Arc<Node>) {
     let started = node.now();
     let mut backoff = Duration::from_millis(100);
     let (mut subscriptions, mut queries) = (watches(&node), UsageQueries::new());
+    let mut addresses = None;
     while !node.shutdown.is_cancelled() {
-        let result = report(&node, started, &mut queries).await;
+        let result = report(&node, started, &mut queries, &mut addresses).await;
         let next = match result {
             Ok(()) => node.config.timing.usage,
             Err(error) => {
@@ -67,20 +75,28 @@ fn watches(node: &Node) -> [Watch; 2] {
     })
 }
 
-async fn report(node: &Arc<Node>, started: Time, queries: &mut UsageQueries) -> Result<()> {
-    report_node(node, started).await?;
+async fn report(
+    node: &Arc<Node>,
+    started: Time,
+    queries: &mut UsageQueries,
+    addresses: &mut Addresses,
+) -> Result<()> {
+    report_node(node, started, addresses).await?;
     report_pools(node, queries).await?;
     volume_usage::sample(node).await
 }
 
-async fn report_node(node: &Node, started: Time) -> Result<()> {
+async fn report_node(node: &Node, started: Time, addresses: &mut Addresses) -> Result<()> {
     let state = node.store.snapshot();
     let own = object::expect::<NodeKind>(&state, None, node.name())?;
     let mut report = node_report(node, started);
     if let Some(passthrough) = node.config.hypervisor.passthrough() {
         report.devices = passthrough.inventory().await;
     }
-    report.addresses = node.config.network.node_addresses().await;
+    if addresses.as_ref().is_none_or(|(read, _)| read.elapsed() >= ADDRESSES_MAX_AGE) {
+        *addresses = Some((Instant::now(), node.config.network.node_addresses().await));
+    }
+    report.addresses = addresses.as_ref().map(|(_, list)| list.clone()).unwrap_or_default();
     if own.status.report.as_ref() == Some(&report) {
         return Ok(());
     }

@@ -20,7 +20,7 @@ const ADDRESS_LINK_PREFIX: &str = "ncv";
 
 pub(super) struct Host {
     /// Exists while the node may have a table or floating IPs. Without it, a daemon that needs
-    /// neither runs no command at all.
+    /// neither does not run `nft`.
     marker: PathBuf,
     tag: String,
     guest_user: Option<GuestUser>,
