@@ -190,6 +190,8 @@ pub(super) fn spec_of(rule: &Object<AlertRule>, finding: &Finding) -> AlertSpec 
         .chain(added)
         .map(|(name, value)| (name.clone(), truncate_line(&value, validate::LABEL_BYTES_MAX)))
         .collect();
+    // As in Prometheus, an empty label is no label.
+    labels.retain(|_, value| !value.is_empty());
     labels.insert(NAME_LABEL.to_owned(), rule.name().to_owned());
     labels.insert(SEVERITY_LABEL.to_owned(), rule.spec.severity.as_str().to_owned());
     if let (AlertScope::Project, Some(project)) = (rule.spec.scope, &rule.meta.project) {
