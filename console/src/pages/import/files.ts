@@ -68,10 +68,19 @@ export function requireDefaultDisks(disks: PlannedDisk[], defaults: PlannedDisk[
   if (content(disks) !== content(defaults)) throw invalid('this deployment option has other disks than the default one; unpack the OVA and choose its files')
 }
 
+/** OVF names a file by a URL, but only some producers escape it. */
+function unescaped(name: string): string {
+  try {
+    return decodeURIComponent(name)
+  } catch {
+    return name
+  }
+}
+
 /** The name of the chosen file that matches a disk's file name; empty if there is none. */
 export function matchingName(files: File[], wanted: string | null | undefined): string {
   if (!wanted) return ''
-  return [...EXTENSIONS.map((extension) => wanted + extension), wanted.replaceAll('%20', ' ')].find((name) => files.some((file) => file.name === name)) ?? ''
+  return [...EXTENSIONS.map((extension) => wanted + extension), unescaped(wanted)].find((name) => files.some((file) => file.name === name)) ?? ''
 }
 
 type NamedDisk = { source?: string | null; file?: string | null }

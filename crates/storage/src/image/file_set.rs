@@ -169,6 +169,21 @@ pub async fn download_referenced(
 fn sibling_url(url: &str, name: &str) -> Result<Url> {
     let invalid = || Error::invalid("spec.source.url", "the image's URL has no path");
     let mut url = Url::parse(url).map_err(|_| invalid())?;
+    // A name that is already escaped must not be escaped again.
+    let name = descriptor::candidate_paths(name).pop().ok_or_else(invalid)?;
     url.path_segments_mut().map_err(|()| invalid())?.pop().extend(name.split('/'));
     Ok(url)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_referenced_name_is_escaped_once() {
+        for name in ["disks/a b.vmdk", "disks/a%20b.vmdk"] {
+            let url = sibling_url("http://server.test/vm/a.ovf?key=1", name).unwrap();
+            assert_eq!(url.as_str(), "http://server.test/vm/disks/a%20b.vmdk?key=1");
+        }
+    }
 }

@@ -40,6 +40,8 @@ impl Content {
         content.append("(descriptor).vmdk", path, length)?;
         let mut done = 0;
         while let Some(name) = names.get(done).cloned() {
+            let mut candidates = descriptor::candidate_paths(&name).into_iter();
+            let name = candidates.find(|it| path.with_file_name(it).exists()).unwrap_or(name);
             let sibling = path.with_file_name(&name);
             let (length, mut more) = inspect(&sibling).await.map_err(|failure| {
                 failure.hint(format!("{} names this file; copy it there", path.display()))
