@@ -1,9 +1,6 @@
 // Measures the console against a real server: the size of its scripts, the first useful paint, and how
 // smoothly a list of VMs scrolls while they change. Prints one line of JSON for each result, to be read by
 // `cargo xtask bench console`. NOVACRON_BIN names the binary.
-import http from 'node:http'
-import { text } from 'node:stream/consumers'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { FIRST_SCRIPTS_MAX_KIB, scriptSizes } from '../e2e/support/scripts.mjs'
 import { until, TestServer } from '../e2e/support/server.mjs'
 
@@ -11,8 +8,6 @@ const VMS = Number(process.env.NOVACRON_BENCH_VMS ?? 1000)
 const CHANGES_PER_S = 200
 const SCROLL_MS = 15_000
 const PAINTS = 9
-/** Chromium uses about a second of CPU time after it opens a window, whatever the window shows. */
-const WINDOW_START_MS = 1500
 
 const report = (result) => console.log(JSON.stringify(result))
 
@@ -38,7 +33,6 @@ async function paint(server, cookies, name, path, useful) {
       requestAnimationFrame(poll)
     }, useful)
     const page = await context.newPage()
-    await sleep(WINDOW_START_MS)
     await page.goto(server.base + path)
     const value = await page.waitForFunction(() => window.useful)
     times.push(await value.jsonValue())
@@ -47,13 +41,6 @@ async function paint(server, cookies, name, path, useful) {
   times.sort((a, b) => a - b)
   const details = `median of ${PAINTS}, worst ${times.at(-1).toFixed(0)} ms`
   report({ title: `first useful paint, ${name}`, measured: times[PAINTS >> 1], goal: 500, unit: 'ms', details })
-}
-
-/** Uses `node:http`, because `fetch` would take a third of a core from the browser at this rate. */
-async function patch(url, headers, body) {
-  const response = await new Promise((resolve, reject) => http.request(url, { method: 'PATCH', headers }, resolve).on('error', reject).end(body))
-  const content = await text(response)
-  if (response.statusCode >= 300) throw new Error(content)
 }
 
 /** Changes labels at a steady rate. The returned function stops that and returns the changes per second. */
@@ -65,9 +52,11 @@ function churn(server, cookies) {
     while (!ended) {
       const ahead = started + (sent * 1000) / CHANGES_PER_S - performance.now()
       const n = sent++
-      if (ahead > 0) await sleep(ahead)
+      if (ahead > 0) await new Promise((resolve) => setTimeout(resolve, ahead))
       const body = JSON.stringify({ meta: { labels: { wave: String(n % 7) } } })
-      await patch(`${server.base}/v1/projects/default/vms/vm-${(n * 37) % VMS}`, headers, body)
+      const response = await fetch(`${server.base}/v1/projects/default/vms/vm-${(n * 37) % VMS}`, { method: 'PATCH', headers, body })
+      if (!response.ok) throw new Error(await response.text())
+      await response.arrayBuffer()
       done += 1
     }
   }
