@@ -1,31 +1,94 @@
-//! Programs written against release a6c3975 keep working, and the data that it stored opens.
+//! Programs written against a release keep working, and the data that it stored opens.
 //!
-//! The fixtures were written by that release; see `tests/data/record-release`.
+//! The fixtures were written by those releases; see `tests/data/record-release`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use novacron_lab::Netns;
 use serde_json::Value;
 
 use crate::release::interface;
 use crate::support::daemon::{Daemon, novacron, run_on_host, state_of};
 
-/// The start of the fixture's disks.
+pub const V0_1: Release = Release("a6c3975");
+pub const V0_2: Release = Release("c8a99f56");
+pub const RELEASES: [Release; 2] = [V0_1, V0_2];
+
+/// The start of the fixtures' disks.
 const DISK_CONTENT: &[u8] = b"written by the release";
 
-pub fn fixture(name: &str) -> PathBuf {
-    std::path::absolute(Path::new("tests/data/a6c3975").join(name)).unwrap()
+/// A release, by its commit.
+#[derive(Debug, Clone, Copy)]
+pub struct Release(pub &'static str);
+
+impl Release {
+    pub fn fixture(self, name: &str) -> PathBuf {
+        std::path::absolute(Path::new("tests/data").join(self.0).join(name)).unwrap()
+    }
+
+    fn json(self, name: &str) -> Value {
+        serde_json::from_slice(&fs::read(self.fixture(name)).unwrap()).unwrap()
+    }
+
+    fn unpack(self, archive: &str, dir: &Path) {
+        let archive = self.fixture(archive);
+        run_on_host("tar", &["-xzf", archive.to_str().unwrap(), "-C", dir.to_str().unwrap()]);
+    }
+}
+
+/// A daemon under the name in the fixtures. Their managed network needs a namespace.
+struct Node {
+    daemon: Daemon,
+    netns: Netns,
+    dir: tempfile::TempDir,
+}
+
+impl Node {
+    fn stopped() -> Self {
+        let (dir, netns) = (tempfile::tempdir().unwrap(), Netns::create().unwrap());
+        // The fixtures' history and metrics must not expire as they get older.
+        let settings = dir.path().join("novacron.toml");
+        let text = "name = \"recorded\"\nhistory.keep_days = 0\n\
+                    metrics.raw_days = 3650\nmetrics.keep_days = 3650\n";
+        fs::write(&settings, text).unwrap();
+        let args = ["--config", settings.to_str().unwrap()];
+        let daemon = Daemon::stopped(&dir.path().join("data"), &args).in_namespace(netns.name());
+        Self { daemon, netns, dir }
+    }
+
+    fn with_data_of(release: Release) -> Self {
+        let mut node = Self::stopped();
+        release.unpack("data.tar.gz", node.dir.path());
+        node.daemon.up();
+        node
+    }
+
+    /// Every object has its metadata and spec, and the API token is valid.
+    fn assert_objects_are_kept(&self, release: Release) {
+        for (noun, recorded) in release.json("objects.json").as_object().unwrap() {
+            let list: Vec<&str> = noun.split(' ').chain(["list"]).collect();
+            assert_contains(&self.daemon.json(&list), recorded, &format!("{release:?} {noun}"));
+        }
+        let token = fs::read_to_string(release.fixture("token")).unwrap();
+        let header = format!("Authorization: Bearer {}", token.trim());
+        let request = format!("curl -sf -H '{header}' {}/v1/projects", self.daemon.base_url());
+        let projects = self.netns.run(&request).unwrap();
+        assert!(projects.contains("acme:shop"), "{projects}");
+    }
 }
 
 #[test]
-fn the_released_interface_still_works() {
+fn the_released_interfaces_still_work() {
     let binary = PathBuf::from(novacron().get_program());
     let current = interface::of(&binary);
-    let released = fs::read_to_string(fixture("interface.txt")).unwrap();
     let works = |item: &&str| current.contains(*item) || interface::is_accepted(&binary, item);
-    let missing: Vec<&str> = released.lines().filter(|item| !works(item)).collect();
-    assert!(missing.is_empty(), "keep these working, with an alias if need be: {missing:#?}");
+    for release in RELEASES {
+        let released = fs::read_to_string(release.fixture("interface.txt")).unwrap();
+        let missing: Vec<&str> = released.lines().filter(|item| !works(item)).collect();
+        assert!(missing.is_empty(), "keep these working, with an alias if need be: {missing:#?}");
+    }
     for invented in ["cli vm teleport", "cli vm list --teleport", "cli vm list --to VALUE"] {
         assert!(!works(&invented), "{invented}");
     }
@@ -33,37 +96,80 @@ fn the_released_interface_still_works() {
 
 #[test]
 fn every_released_setting_is_read() {
-    let mut show = novacron();
-    show.args(["-o", "json", "config", "show", "--config"]).arg(fixture("settings.toml"));
-    let output = show.output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let shown: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let mut written: Value =
-        toml::from_str(&fs::read_to_string(fixture("settings.toml")).unwrap()).unwrap();
-    // It is shown without its password.
-    assert!(shown["history"]["url"].is_string());
-    written["history"].as_object_mut().unwrap().remove("url");
-    assert_contains(&shown, &written, "settings");
+    for settings in RELEASES.map(|release| release.fixture("settings.toml")) {
+        let mut show = novacron();
+        let output = show
+            .args(["-o", "json", "config", "show", "--config"])
+            .arg(&settings)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let shown: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let mut written: Value = toml::from_str(&fs::read_to_string(settings).unwrap()).unwrap();
+        // It is shown without its password.
+        assert!(shown["history"]["url"].is_string());
+        written["history"].as_object_mut().unwrap().remove("url");
+        // It is shown in bytes.
+        if let Some(size) = written.pointer_mut("/metrics/max_disk") {
+            assert_eq!(size.take(), "2GiB");
+            *size = (2_u64 << 30).into();
+        }
+        assert_contains(&shown, &written, "settings");
+    }
 }
 
 #[test]
 fn a_released_data_directory_opens_with_its_disks_secrets_and_history() {
-    let dir = tempfile::tempdir().unwrap();
-    let daemon = released_daemon(dir.path());
-    assert_objects_are_kept(&daemon);
-    daemon.run(&["audit", "verify"]);
-    assert!(daemon.run(&["audit", "list"]).contains("snapshot.create"));
-    // The start decrypts the VM's password.
-    daemon.run(&["start", "web"]);
-    daemon.run(&["stop", "web", "--force", "--timeout", "1s"]);
-    daemon.run(&["snapshot", "restore", "web", "before", "--yes"]);
-    assert_root_disk_is_kept(&daemon, "web");
+    for release in RELEASES {
+        let node = Node::with_data_of(release);
+        node.assert_objects_are_kept(release);
+        let daemon = &node.daemon;
+        daemon.run(&["audit", "verify"]);
+        assert!(daemon.run(&["audit", "list", "--limit", "200"]).contains("snapshot.create"));
+        // The start decrypts the VM's password.
+        daemon.run(&["start", "web"]);
+        daemon.run(&["stop", "web", "--force", "--timeout", "1s"]);
+        daemon.run(&["snapshot", "restore", "web", "before", "--yes"]);
+        assert_root_disk_is_kept(daemon, "web");
+    }
+}
+
+#[test]
+fn a_released_metrics_store_returns_its_samples() {
+    let recorded = V0_2.json("metrics.json");
+    let command = recorded["command"].as_array().unwrap();
+    let command: Vec<&str> = command.iter().map(|word| word.as_str().unwrap()).collect();
+    assert!(recorded["result"]["series"][0]["points"][5].is_object());
+    assert_contains(
+        &Node::with_data_of(V0_2).daemon.json(&command),
+        &recorded["result"],
+        "metrics",
+    );
+}
+
+#[test]
+fn a_released_backup_repository_is_restored_with_its_key() {
+    let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
+    V0_2.unpack("repository.tar.gz", dir.path());
+    daemon.run(&[
+        "repository",
+        "create",
+        "vault",
+        "--path",
+        dir.path().join("vault").to_str().unwrap(),
+    ]);
+    daemon.run(&["backup", "key", "import", V0_2.fixture("backup.key").to_str().unwrap()]);
+    daemon.run(&["backup", "scan"]);
+    daemon.run(&["backup", "verify"]);
+    daemon.run(&["group", "create", "web", "--policy", "anti-affinity"]);
+    daemon.run(&["backup", "restore", "monday", "--as", "copy"]);
+    assert_root_disk_is_kept(&daemon, "copy");
 }
 
 #[test]
 fn a_stored_vm_with_oversized_yaml_fails_alone() {
-    let dir = tempfile::tempdir().unwrap();
-    let daemon = released_daemon(dir.path());
+    let node = Node::with_data_of(V0_1);
+    let daemon = &node.daemon;
     let output = daemon.cli(&["start", "aliases"]);
     let message = String::from_utf8_lossy(&output.stderr);
     assert!(message.contains("spec.cloud_init.network_config has more than"), "{message}");
@@ -75,49 +181,28 @@ fn a_stored_vm_with_oversized_yaml_fails_alone() {
 
 #[test]
 fn a_released_state_backup_is_restored() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut daemon = Daemon::stopped(&dir.path().join("data"), &["--name", "recorded"]);
-    daemon.run(&["state", "restore", fixture("state.backup").to_str().unwrap()]);
-    daemon.up();
-    assert_objects_are_kept(&daemon);
+    for release in RELEASES {
+        let mut node = Node::stopped();
+        node.daemon.run(&["state", "restore", release.fixture("state.backup").to_str().unwrap()]);
+        node.daemon.up();
+        node.assert_objects_are_kept(release);
+    }
 }
 
 #[test]
 fn a_released_vm_export_is_imported() {
-    let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
-    let export = dir.path().join("export.tar");
-    let unpacked = Command::new("gzip").arg("-dc").arg(fixture("export.tar.gz")).output().unwrap();
-    fs::write(&export, unpacked.stdout).unwrap();
-    daemon.run(&["import", export.to_str().unwrap(), "copy"]);
-    let spec = &daemon.vm("copy")["spec"];
-    assert_eq!(spec["memory"], 32 << 20);
-    assert_eq!(spec["disks"].as_array().unwrap().len(), 2);
-    assert_root_disk_is_kept(&daemon, "copy");
-}
-
-fn released_daemon(dir: &Path) -> Daemon {
-    let archive = fixture("data.tar.gz");
-    run_on_host("tar", &["-xzf", archive.to_str().unwrap(), "-C", dir.to_str().unwrap()]);
-    // The fixture's history must not expire as it gets older.
-    let settings = dir.join("novacron.toml");
-    fs::write(&settings, "name = \"recorded\"\n[history]\nkeep_days = 0\n").unwrap();
-    let mut daemon = Daemon::stopped(&dir.join("data"), &["--config", settings.to_str().unwrap()]);
-    daemon.up();
-    daemon
-}
-
-/// Every object has its metadata and spec, and the API token is valid.
-fn assert_objects_are_kept(daemon: &Daemon) {
-    let objects: Value =
-        serde_json::from_slice(&fs::read(fixture("objects.json")).unwrap()).unwrap();
-    for (kind, recorded) in objects.as_object().unwrap() {
-        assert_contains(&daemon.json(&[kind, "list"]), recorded, kind);
+    for release in RELEASES {
+        let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
+        let export = dir.path().join("export.tar");
+        let unpacked =
+            Command::new("gzip").arg("-dc").arg(release.fixture("export.tar.gz")).output().unwrap();
+        fs::write(&export, unpacked.stdout).unwrap();
+        daemon.run(&["import", export.to_str().unwrap(), "copy"]);
+        let spec = &daemon.vm("copy")["spec"];
+        assert_eq!(spec["memory"], 32 << 20);
+        assert_eq!(spec["disks"].as_array().unwrap().len(), 2);
+        assert_root_disk_is_kept(&daemon, "copy");
     }
-    let token = fs::read_to_string(fixture("token")).unwrap();
-    let header = format!("Authorization: Bearer {}", token.trim());
-    let projects =
-        run_on_host("curl", &["-sf", "-H", &header, &(daemon.base_url() + "/v1/projects")]);
-    assert!(projects.contains("acme:shop"), "{projects}");
 }
 
 fn assert_root_disk_is_kept(daemon: &Daemon, vm: &str) {
@@ -140,6 +225,10 @@ fn assert_contains(actual: &Value, expected: &Value, path: &str) {
             for (index, item) in items.iter().enumerate() {
                 assert_contains(&actual[index], item, &format!("{path}[{index}]"));
             }
+        }
+        // jq writes 200.0 as 200.
+        Value::Number(number) if actual.is_f64() => {
+            assert_eq!(actual.as_f64(), number.as_f64(), "{path}")
         }
         _ => assert_eq!(actual, expected, "{path}"),
     }

@@ -1,4 +1,4 @@
-//! Tests with the binary of the last release, which `setup/previous-release` builds.
+//! Tests with the binaries of the releases, which `setup/previous-release` builds.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,37 +8,67 @@ use novacron_store::version::KNOWN;
 
 use crate::cluster::membership::{server, token};
 use crate::migration::live::{assert_counts_beyond, count, node_of, ticks};
-use crate::release::compatibility::fixture;
+use crate::release::compatibility::{Release, V0_1, V0_2};
 use crate::release::interface;
-use crate::support::daemon::{Daemon, pid_of, state_of};
+use crate::support::daemon::{Daemon, checkout, pid_of, state_of};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 
-fn previous_binary() -> PathBuf {
-    let path = std::env::var_os("NOVACRON_PREVIOUS_BIN");
-    path.expect("`make nightly AREA=release` sets NOVACRON_PREVIOUS_BIN").into()
+fn binary_of(release: Release) -> PathBuf {
+    let mut build = Command::new(checkout().join("setup/previous-release"));
+    let built = build.arg(release.0).output().unwrap();
+    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    String::from_utf8(built.stdout).unwrap().trim_end().into()
 }
 
-#[test]
-fn the_recorded_interface_is_that_of_the_release() {
-    let items = interface::of(&previous_binary());
+fn check_recorded_interface(release: Release) {
+    let items = interface::of(&binary_of(release));
     let actual: String = items.into_iter().map(|item| item + "\n").collect();
-    let Ok(recorded) = fs::read_to_string(fixture("interface.txt")) else {
-        fs::write(fixture("interface.txt"), actual).unwrap();
+    let Ok(recorded) = fs::read_to_string(release.fixture("interface.txt")) else {
+        fs::write(release.fixture("interface.txt"), actual).unwrap();
         panic!("interface.txt was missing and has been written");
     };
     assert!(recorded == actual, "interface.txt was edited; delete it to have it written again");
 }
 
 #[test]
-fn a_cluster_is_upgraded_one_node_at_a_time_under_running_guests() {
+fn the_recorded_interface_is_that_of_release_0_1() {
+    check_recorded_interface(V0_1);
+}
+
+#[test]
+fn the_recorded_interface_is_that_of_release_0_2() {
+    check_recorded_interface(V0_2);
+}
+
+#[test]
+fn a_cluster_of_release_0_1_is_upgraded_under_running_guests() {
+    upgrade_one_node_at_a_time(V0_1, |upgraded| {
+        let message =
+            upgraded.fails_with(4, &["cluster", "token", "create", "--loopback", "--uses", "2"]);
+        assert!(message.contains("cluster activate"), "{message}");
+    });
+}
+
+#[test]
+fn a_cluster_of_release_0_2_is_upgraded_under_running_guests() {
+    upgrade_one_node_at_a_time(V0_2, |upgraded| {
+        let path = upgraded.data().with_file_name("vault");
+        let created =
+            upgraded.json(&["repository", "create", "vault", "--path", path.to_str().unwrap()]);
+        assert!(created["status"]["check"]["succeeded_at"].is_null(), "a field of version 5");
+    });
+}
+
+/// `check_features_wait` runs while only the first node is upgraded.
+fn upgrade_one_node_at_a_time(release: Release, check_features_wait: fn(&Daemon)) {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes: Vec<Daemon> = Vec::new();
     for name in NODES {
         let token = nodes.first().map(|first| token(first, &[]));
         let join: Vec<&str> = token.iter().flat_map(|token| ["--join", token]).collect();
         let mut node =
-            server(dir.path(), name, &join).with_command(Command::new(previous_binary()));
+            server(dir.path(), name, &join).with_command(Command::new(binary_of(release)));
         node.up();
         nodes.push(node);
     }
@@ -58,6 +88,7 @@ fn a_cluster_is_upgraded_one_node_at_a_time_under_running_guests() {
         assert_counts_beyond(&nodes[0], reached, &format!("after the upgrade of {name}"));
         if index == 0 {
             check_mixed_cluster(&nodes[0]);
+            check_features_wait(&nodes[0]);
         }
     }
 
@@ -82,7 +113,7 @@ fn start_guest_on(daemon: &Daemon, node: &str) -> u32 {
     pid_of(&daemon.vm(node))
 }
 
-/// While only node `a` is upgraded, guests migrate between the versions and new features wait.
+/// While only node `a` is upgraded, guests migrate between the versions.
 fn check_mixed_cluster(upgraded: &Daemon) {
     for target in ["b", "a"] {
         let reached = *ticks(upgraded).last().unwrap();
@@ -91,7 +122,4 @@ fn check_mixed_cluster(upgraded: &Daemon) {
         assert_counts_beyond(upgraded, reached, &format!("after the migration to {target}"));
     }
     upgraded.fails_with(4, &["cluster", "activate"]);
-    let message =
-        upgraded.fails_with(4, &["cluster", "token", "create", "--loopback", "--uses", "2"]);
-    assert!(message.contains("cluster activate"), "{message}");
 }
