@@ -3,10 +3,11 @@
 //!
 //! A guest is built once and kept outside the tree, under
 //! `${NOVACRON_CACHE:-${XDG_CACHE_HOME:-~/.cache}/novacron}/guests/`, named by a hash of its
-//! recipe: all files of this module. Packages come from the apt sources of this machine; nothing
+//! recipe: all files of this module. Packages come from this machine's Debian mirror; nothing
 //! is installed. The programs that a build needs are those of `setup/packages`.
 
 mod apt;
+mod cloud_image;
 mod cpio;
 mod debian;
 mod host_disk;
@@ -44,6 +45,12 @@ pub enum Guest {
     /// The test host's root disk, which is the Debian guest with QEMU: a qcow2 disk.
     #[value(name = "hostdisk")]
     HostDisk,
+    /// The test host's kernel and root disk for Debian 13, with ufw and firewalld: a directory.
+    #[value(name = "debian13host")]
+    Debian13Host,
+    /// The Debian guest without its guest agent, and a package mirror with it: a directory.
+    #[value(name = "cloudimage")]
+    CloudImage,
     /// Xen, its tools and a guest for it, for the test host: a directory.
     Xen,
 }
@@ -55,18 +62,19 @@ impl Guest {
             Self::Debian => "debian",
             Self::HostKernel => "hostkernel",
             Self::HostDisk => "hostdisk",
+            Self::Debian13Host => "debian13host",
+            Self::CloudImage => "cloudimage",
             Self::Xen => "xen",
         }
     }
 
     fn file_name(self, key: &str) -> String {
-        match self {
-            Self::Micro => format!("micro-{key}.tar"),
-            Self::Debian => format!("debian-{key}.qcow2"),
-            Self::HostKernel => format!("hostkernel-{key}"),
-            Self::HostDisk => format!("hostdisk-{key}.qcow2"),
-            Self::Xen => format!("xen-{key}"),
-        }
+        let extension = match self {
+            Self::Micro => ".tar",
+            Self::Debian | Self::HostDisk => ".qcow2",
+            Self::HostKernel | Self::Debian13Host | Self::CloudImage | Self::Xen => "",
+        };
+        format!("{}-{key}{extension}", self.name())
     }
 
     fn recipe(self) -> Vec<&'static str> {
@@ -74,7 +82,8 @@ impl Guest {
             Self::Micro => micro::RECIPE.to_vec(),
             Self::Debian => debian::recipe(),
             Self::HostKernel => host_kernel::RECIPE.to_vec(),
-            Self::HostDisk => host_disk::recipe(),
+            Self::HostDisk | Self::Debian13Host => host_disk::recipe(),
+            Self::CloudImage => cloud_image::recipe(),
             Self::Xen => xen::recipe(),
         }
     }
@@ -82,9 +91,11 @@ impl Guest {
     fn build(self, work: &Path, out: &Path) -> Result<()> {
         match self {
             Self::Micro => micro::build(work, out),
-            Self::Debian => debian::build(work, out, &[]),
-            Self::HostKernel => host_kernel::build(work, out),
+            Self::Debian => debian::build(work, out, &debian::Variant::GUEST),
+            Self::HostKernel => host_kernel::build(work, out, apt::BOOKWORM),
             Self::HostDisk => host_disk::build(work, out),
+            Self::Debian13Host => host_disk::build_debian_13(work, out),
+            Self::CloudImage => cloud_image::build(work, out),
             Self::Xen => xen::build(work, out),
         }
     }

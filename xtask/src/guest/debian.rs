@@ -8,12 +8,31 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 
+use super::apt::{self, Apt};
 use super::run;
 
-const SUITE: &str = "bookworm";
 const MAKE: &str = include_str!("debian/make");
+
+/// What distinguishes the disks that the script builds.
+pub struct Variant {
+    pub suite: &'static str,
+    /// Installed in addition to those in `debian/packages`.
+    pub packages: &'static [&'static str],
+    pub size_mib: u32,
+    /// Shell code that runs on the finished tree, with the script's variables and functions.
+    pub customize: &'static str,
+}
+
+impl Variant {
+    pub const GUEST: Self = Self {
+        suite: apt::BOOKWORM,
+        packages: &["cloud-init", "qemu-guest-agent"],
+        size_mib: 2048,
+        customize: "",
+    };
+}
 
 /// Beside the script: path and content.
 const FILES: &[(&str, &str)] = &[
@@ -41,9 +60,10 @@ pub fn recipe() -> Vec<&'static str> {
     [include_str!("debian.rs"), MAKE].into_iter().chain(files).collect()
 }
 
-/// Builds the disk, with `extra_packages` in addition to those in `debian/packages`.
-pub fn build(work: &Path, out: &Path, extra_packages: &[&str]) -> Result<()> {
-    let mirror = mirror()?;
+pub fn build(work: &Path, out: &Path, variant: &Variant) -> Result<()> {
+    let mirror = apt::mirror()?;
+    let apt = Apt::for_suite(work, variant.suite)?;
+    fs::write(work.join("customize"), variant.customize)?;
     let script = work.join("make");
     fs::write(&script, MAKE)?;
     for (path, content) in FILES {
@@ -52,12 +72,13 @@ pub fn build(work: &Path, out: &Path, extra_packages: &[&str]) -> Result<()> {
         fs::write(path, content)?;
     }
     let packages = work.join("packages");
-    fs::write(&packages, fs::read_to_string(&packages)? + &extra_packages.join("\n"))?;
+    fs::write(&packages, fs::read_to_string(&packages)? + &variant.packages.join("\n"))?;
     let disk = work.join("disk.raw");
     // Mounts of its own, which end with it however it ends.
     let mut script_run = as_root(work, "unshare")?;
     script_run.args(["--mount", "--propagation", "private", "sh"]).arg(script);
-    let made = run::run(script_run.arg(work).args([SUITE, &mirror]).arg(&disk));
+    script_run.arg(work).args([variant.suite, &mirror]).arg(&disk);
+    let made = run::run(script_run.arg(variant.size_mib.to_string()).arg(apt.config_file()));
     if made.is_err() {
         // What root has made, only root can remove.
         run::run(as_root(work, "rm")?.arg("-rf").arg(work.join("root")))?;
@@ -66,21 +87,6 @@ pub fn build(work: &Path, out: &Path, extra_packages: &[&str]) -> Result<()> {
     let mut convert = Command::new("qemu-img");
     convert.args(["convert", "-f", "raw", "-O", "qcow2"]).arg(&disk).arg(out);
     run::run(&mut convert)
-}
-
-/// Where this machine gets Debian 12 from.
-fn mirror() -> Result<String> {
-    let format = "$(CODENAME) $(COMPONENT) $(REPO_URI)";
-    let mut targets = Command::new("apt-get");
-    let listed = run::output(targets.args(["indextargets", "--format", format]))?;
-    let wanted = format!("{SUITE} main ");
-    let uri = listed.lines().find_map(|line| line.strip_prefix(&wanted));
-    uri.map(String::from).with_context(|| {
-        format!(
-            "the debian guest is made on Debian 12: the apt sources of this machine have no \
-             \"{SUITE} main\"; the micro guest has no such need"
-        )
-    })
 }
 
 /// The program as root.

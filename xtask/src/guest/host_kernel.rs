@@ -10,8 +10,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use super::apt::{self, Apt};
 use super::cpio::Archive;
-use super::{apt, run};
+use super::run;
 
 /// A change to any of these files rebuilds the kernel directory.
 pub const RECIPE: &[&str] =
@@ -31,12 +32,21 @@ mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000 shared /shared
 exec sh /shared/.test-host/init
 ";
 
-pub fn build(work: &Path, out: &Path) -> Result<()> {
+pub fn build(work: &Path, out: &Path, suite: &str) -> Result<()> {
     let root = work.join("root");
+    let apt = Apt::for_suite(work, suite)?;
     let is_image = |name: &String| name.starts_with("linux-image-") && name != KERNEL;
-    let image = apt::closure(&[KERNEL])?.into_iter().find(is_image);
+    let image = apt.closure(&[KERNEL])?.into_iter().find(is_image);
     let image = image.with_context(|| format!("apt has no package {KERNEL}"))?;
-    apt::unpack(&[image, "busybox-static".into(), "kmod".into()], &work.join("debs"), &root)?;
+    apt.unpack(&[image], &work.join("kernel-deb"), &root)?;
+    // Debian 13 packages its modules below /usr.
+    if root.join("usr/lib/modules").exists() {
+        fs::create_dir_all(root.join("lib"))?;
+        fs::rename(root.join("usr/lib/modules"), root.join("lib/modules"))?;
+    }
+    // `kmod` runs on this machine, so it must not need a newer C library.
+    let tools = ["busybox-static".into(), "kmod".into()];
+    Apt::for_suite(work, apt::BOOKWORM)?.unpack(&tools, &work.join("debs"), &root)?;
 
     let modules = fs::read_dir(root.join("lib/modules"))?.next().context("no kernel modules")??;
     let release = modules.file_name().to_string_lossy().into_owned();
@@ -56,17 +66,26 @@ fn initramfs(root: &Path, release: &str) -> Result<Vec<u8>> {
     }
     archive.file("init", 0o755, INIT);
     archive.file("bin/busybox", 0o755, fs::read(root.join("bin/busybox"))?);
-    archive.file("boot-modules", 0o644, BOOT_MODULES.join("\n"));
 
     // A line of modules.dep lists a module's file and then all files that it needs.
     let dir = format!("lib/modules/{release}");
     let dependencies = fs::read_to_string(root.join(&dir).join("modules.dep"))?;
+    let built_in = fs::read_to_string(root.join(&dir).join("modules.builtin"))?;
+    let mut modules = Vec::new();
     let mut files = Vec::new();
     for name in BOOT_MODULES {
-        let line = dependencies.lines().find(|line| line.contains(&format!("/{name}.ko:")));
+        let file_name = format!("/{name}.ko");
+        if built_in.contains(&file_name) {
+            continue;
+        }
+        let is_module =
+            |line: &&str| line.split(':').next().is_some_and(|path| path.contains(&file_name));
+        let line = dependencies.lines().find(is_module);
         let line = line.with_context(|| format!("the kernel package has no module {name}"))?;
+        modules.push(name);
         files.extend(line.split([':', ' ']).filter(|file| !file.is_empty()));
     }
+    archive.file("boot-modules", 0o644, modules.join("\n"));
     for file in &files {
         archive.file(&format!("{dir}/{file}"), 0o644, fs::read(root.join(&dir).join(file))?);
     }

@@ -14,8 +14,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use super::apt::{self, Apt};
 use super::cpio::Archive;
-use super::{apt, run};
+use super::run;
 
 /// A change of any of these makes a new guest.
 pub const RECIPE: &[&str] = &[
@@ -66,15 +67,16 @@ pub fn build(work: &Path, out: &Path) -> Result<()> {
 /// Unpacks kernel, busybox, the programs and their libraries into one folder.
 fn fetch(work: &Path) -> Result<PathBuf> {
     let root = work.join("root");
-    let mut packages = apt::closure(&PROGRAMS.map(|(package, _)| package))?;
+    let apt = Apt::for_suite_or_host(work, apt::BOOKWORM)?;
+    let mut packages = apt.closure(&PROGRAMS.map(|(package, _)| package))?;
     let is_library = |name: &str| name.starts_with("lib") || name.starts_with("zlib");
     packages.retain(|name| is_library(name) && !name.contains("perl"));
     packages.extend(PROGRAMS.map(|(package, _)| package.into()));
     packages.push("busybox-static".into());
-    let kernels = apt::closure(&[KERNEL])?;
+    let kernels = apt.closure(&[KERNEL])?;
     let is_kernel = |name: &&String| name.starts_with("linux-image-") && *name != KERNEL;
     packages.push(kernels.iter().find(is_kernel).context("apt knows no cloud kernel")?.clone());
-    apt::unpack(&packages, &work.join("debs"), &root)?;
+    apt.unpack(&packages, &work.join("debs"), &root)?;
     Ok(root)
 }
 

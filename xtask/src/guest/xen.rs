@@ -8,8 +8,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use super::apt::{self, Apt};
 use super::cpio::Archive;
-use super::{Guest, apt, host_kernel, run};
+use super::{Guest, host_kernel, run};
 
 const INIT: &str = include_str!("xen/init");
 const TOOLS: [&str; 2] = ["xen-utils-4.17", "qemu-system-xen"];
@@ -34,11 +35,12 @@ pub fn recipe() -> Vec<&'static str> {
 
 pub fn build(work: &Path, out: &Path) -> Result<()> {
     let root = work.join("root");
+    let apt = Apt::for_suite(work, apt::BOOKWORM)?;
     // The test host runs on this machine's root file system, which has the other libraries.
-    let mut packages = apt::closure(&TOOLS)?;
+    let mut packages = apt.closure(&TOOLS)?;
     packages.retain(|name| name.starts_with("lib") && !is_installed(name));
     packages.extend(TOOLS.into_iter().chain(OTHER_PACKAGES).map(String::from));
-    apt::unpack(&packages, &work.join("debs"), &root)?;
+    apt.unpack(&packages, &work.join("debs"), &root)?;
     run::remove_tree(&root.join("usr/share"))?;
     fs::create_dir(out)?;
     archive(&root, &["etc", "usr"], &out.join("tools.tar"))?;
@@ -46,7 +48,7 @@ pub fn build(work: &Path, out: &Path) -> Result<()> {
     let hypervisor = root.join("boot/xen-4.17-amd64");
     run::run(Command::new("gzip").arg("-d").arg(root.join("boot/xen-4.17-amd64.gz")))?;
     fs::rename(hypervisor, out.join("xen"))?;
-    build_guest(work, out)
+    build_guest(&apt, work, out)
 }
 
 fn is_installed(package: &str) -> bool {
@@ -55,11 +57,11 @@ fn is_installed(package: &str) -> bool {
 }
 
 /// The guest has the test host's kernel.
-fn build_guest(work: &Path, out: &Path) -> Result<()> {
+fn build_guest(apt: &Apt, work: &Path, out: &Path) -> Result<()> {
     let kernel = super::path(Guest::HostKernel, false)?;
     let modules = fs::read_dir(kernel.join("modules"))?.next().context("no kernel modules")??;
     let busybox = work.join("busybox");
-    apt::unpack(&["busybox-static".into()], &work.join("busybox-deb"), &busybox)?;
+    apt.unpack(&["busybox-static".into()], &work.join("busybox-deb"), &busybox)?;
 
     let mut initrd = Archive::default();
     for dir in ["dev", "proc", "sys"] {
