@@ -12,6 +12,11 @@ use super::{calendar, statistics};
 use crate::selection::anchored_regex;
 use crate::{Error, Labels, NAME, Result, cast};
 
+// `f64::asinh` calls `hypot`, whose symbol version would make the binary need glibc 2.35.
+unsafe extern "C" {
+    safe fn asinh(value: f64) -> f64;
+}
+
 /// Maximum length of a label value that a function builds, in bytes.
 const LABEL_VALUE_MAX: usize = 4096;
 
@@ -43,7 +48,7 @@ fn math(name: &str) -> Option<fn(f64) -> f64> {
         "sinh" => f64::sinh,
         "cosh" => f64::cosh,
         "tanh" => f64::tanh,
-        "asinh" => f64::asinh,
+        "asinh" => |value| asinh(value),
         "acosh" => f64::acosh,
         "atanh" => f64::atanh,
         "deg" => f64::to_degrees,
