@@ -6,7 +6,7 @@ use crate::state::State;
 /// The version of states and members that record none.
 pub const FIRST: u32 = 1;
 /// The newest version that this binary supports. `docs/cluster.md` lists what each one added.
-pub const KNOWN: u32 = 4;
+pub const KNOWN: u32 = 5;
 /// Added identity providers, data key rotation, and quotas of users and grants.
 pub const SSO_AND_KEY_ROTATION: u32 = 3;
 /// Added the promotion of a worker to a replica.
@@ -51,6 +51,12 @@ pub const POOL_BACKENDS: u32 = 4;
 pub const BACKUPS: u32 = 4;
 /// Added drivers other than QEMU, and container images.
 pub const DRIVERS: u32 = 4;
+/// Added the MTU and the warnings in a node's report on a network.
+pub const NETWORK_INSPECTION: u32 = 5;
+/// Added the state of the guest agent's installation.
+pub const GUEST_AGENT_INSTALLATION: u32 = 5;
+/// Added the periodic check of repositories.
+pub const REPOSITORY_CHECKS: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -7,6 +7,7 @@
 //! | their disks, images, networks, snapshots, projects and open tasks | its workload |
 //! | pools and bridges, with only its own status sections | the resources it can offer |
 //! | members that have a replica, are awaited, or hold an image or guest for it | its peers |
+//! | the active cluster version | knowing which fields it may write |
 //! | one node per hardware class | choosing the guest CPU model |
 //! | the number of one managed network | keeping its guests from forging VXLAN packets |
 //!

@@ -147,6 +147,12 @@ impl World {
         self.commit(&txn).unwrap();
     }
 
+    pub fn activate_version(&mut self, version: u32) {
+        let put =
+            novacron_store::Put::json(novacron_store::version::ACTIVE.into(), &version).unwrap();
+        self.commit(&Txn { puts: vec![put], ..Txn::new() }).unwrap();
+    }
+
     pub fn project(&self) -> Object<Project> {
         object::expect(&self.snapshot(), None, self.project_name).unwrap()
     }

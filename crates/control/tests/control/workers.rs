@@ -195,6 +195,13 @@ fn a_worker_without_ports_sees_only_the_number_of_one_managed_network() {
 }
 
 #[test]
+fn a_worker_sees_the_active_version() {
+    let mut world = two_nodes();
+    world.activate_version(5);
+    assert!(visible_keys(&world, "n1").contains(novacron_store::version::ACTIVE));
+}
+
+#[test]
 fn a_worker_sees_tasks_about_snapshots_of_its_vms() {
     let mut world = two_nodes();
     let task = world.create::<Snapshot>("web.one", json!({"vm": "web"})).unwrap().unwrap();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use novacron_model::network::routing::SEGMENT;
 use novacron_model::{Member, Node, Vm, key};
+use novacron_store::version::ACTIVE;
 use novacron_store::view::{NodeView, ViewBuilder};
 use novacron_store::{Key, Record, Revision, Snapshot};
 use serde::Deserialize;
@@ -88,6 +89,7 @@ impl ViewBuilder for NodeViewBuilder {
 
 impl NodeViewBuilder {
     fn add_global_objects(&self, state: &Snapshot, view: &mut NodeView) {
+        view.add_record(state, ACTIVE);
         let globals = self.policy.global_objects();
         for object_key in &globals.objects {
             self.add_object(state, view, object_key.as_str());
