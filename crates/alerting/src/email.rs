@@ -6,6 +6,7 @@ use lettre::message::header::ContentType;
 use lettre::message::{Mailbox, Message};
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Tls, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
 use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
 use novacron_control::monitoring::notify::Notification;
 use novacron_model::{Error, Result};
@@ -27,10 +28,14 @@ pub(crate) async fn send(target: &Target<'_>, notification: &Notification) -> Re
         None => vec![name.to_owned()],
     };
     let mail = compose(target, notification)?;
+    let system = rustix::system::uname();
+    let sender = mail.envelope().from().map(lettre::Address::domain).unwrap_or_default();
+    let greeting = hello_name(&system.nodename().to_string_lossy(), sender);
     let mut last_error = Error::unavailable("the mail server has no address");
     for server in servers {
         let mut builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(server)
             .port(target.url.port().unwrap_or(port))
+            .hello_name(ClientId::Domain(greeting.clone()))
             .tls(tls.clone());
         if let (Some(user), Some(password)) = (&spec.username, &target.password) {
             builder = builder.credentials(Credentials::new(user.clone(), password.clone()));
@@ -42,6 +47,15 @@ pub(crate) async fn send(target: &Target<'_>, notification: &Notification) -> Re
         }
     }
     Err(last_error)
+}
+
+/// The name in `EHLO`. Relays refuse loopback addresses and names without a domain, so a host
+/// without a qualified name gives the sender's domain.
+fn hello_name(host: &str, sender_domain: &str) -> String {
+    let is_qualified = host.contains('.')
+        && !host.starts_with("localhost.")
+        && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c));
+    if is_qualified { host } else { sender_domain }.to_owned()
 }
 
 fn compose(target: &Target<'_>, notification: &Notification) -> Result<Message> {
@@ -63,4 +77,17 @@ fn compose(target: &Target<'_>, notification: &Notification) -> Result<Message> 
 fn failed(error: impl Display) -> Error {
     let reason: String = error.to_string().chars().filter(|c| !c.is_control()).take(200).collect();
     Error::unavailable(format!("cannot send e-mail: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_greeting_is_a_qualified_name() {
+        assert_eq!(hello_name("n1.example.net", "example.org"), "n1.example.net");
+        for host in ["n1", "localhost.localdomain", "n1.example\r\nQUIT"] {
+            assert_eq!(hello_name(host, "example.org"), "example.org");
+        }
+    }
 }

@@ -151,6 +151,7 @@ async fn mail_and_alertmanager_receive_the_alert() {
     fixture.create::<AlertRoute>("manager", &spec);
     let _leader = fixture.lead();
     let dialogue = server.text().await;
+    assert!(dialogue.starts_with("EHLO ") && !dialogue.starts_with("EHLO ["), "{dialogue}");
     assert!(dialogue.contains("RCPT TO:<ops@example.org>"), "{dialogue}");
     assert!(
         dialogue.contains("Subject: [FIRING:1] a") && !dialogue.contains("\nBcc"),

@@ -3,25 +3,21 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{HOST, USER_AGENT};
-use http::{HeaderValue, Request};
-use http_body_util::Limited;
-use hyper_util::rt::TokioIo;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Limited};
 use instant_acme::{
     Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, HttpClient,
     Identifier, NewAccount, NewOrder, OrderStatus, RetryPolicy,
 };
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use tokio::net::TcpStream;
+use reqwest::redirect::Policy;
 
 use crate::config::Certificate;
 
 const RESPONSE_MAX: usize = 1 << 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -119,40 +115,39 @@ async fn visit_challenges(
     Ok(responses)
 }
 
-/// An HTTPS client with one connection per request.
+/// An HTTPS client that uses the proxy of the daemon's environment, if there is one.
 #[derive(Clone)]
-struct Client(tokio_rustls::TlsConnector);
+struct Client(reqwest::Client);
 
 impl Client {
     fn new(directory: &Directory) -> Result<Self, Error> {
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add_parsable_certificates(match &directory.ca_file {
-            Some(path) => CertificateDer::pem_file_iter(path)
-                .and_then(Iterator::collect)
-                .map_err(|error| format!("cannot read {}: {error}", path.display()))?,
-            None => rustls_native_certs::load_native_certs().certs,
-        });
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let builder = rustls::ClientConfig::builder_with_provider(provider);
-        let builder = builder.with_safe_default_protocol_versions()?;
-        Ok(Self(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into()))
+        let mut builder = reqwest::Client::builder()
+            .https_only(true)
+            .redirect(Policy::none())
+            .timeout(REQUEST_TIMEOUT)
+            .user_agent("novacron");
+        if let Some(path) = &directory.ca_file {
+            let pem = std::fs::read(path)
+                .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+            builder = builder.tls_certs_only(reqwest::Certificate::from_pem_bundle(&pem)?);
+        }
+        Ok(Self(builder.build().map_err(root_cause)?))
     }
 
-    async fn send(self, mut request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, Error> {
-        let uri = request.uri().clone();
-        let authority = uri.authority().ok_or("the ACME URL has no host")?;
-        let host = authority.host().trim_matches(['[', ']']).to_owned();
-        let stream = TcpStream::connect((host.as_str(), uri.port_u16().unwrap_or(443))).await?;
-        let stream = self.0.connect(ServerName::try_from(host)?, stream).await?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        *request.uri_mut() = uri.path_and_query().map_or("/", |path| path.as_str()).parse()?;
-        request.headers_mut().insert(HOST, authority.as_str().parse()?);
-        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("novacron"));
-        let response = sender.send_request(request).await?;
-        Ok(response.map(|body| Limited::new(body, RESPONSE_MAX)).into())
+    async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, Error> {
+        let (head, body) = request.into_parts();
+        let request = Request::from_parts(head, body.collect().await?.to_bytes());
+        let response = self.0.execute(request.try_into()?).await.map_err(root_cause)?;
+        Ok(Response::from(response).map(|body| Limited::new(body, RESPONSE_MAX)).into())
     }
+}
+
+/// The outer errors say only that a request failed.
+fn root_cause(error: reqwest::Error) -> Error {
+    let error = error.without_url();
+    let first: &dyn std::error::Error = &error;
+    let last = std::iter::successors(Some(first), |cause| cause.source()).last();
+    last.unwrap_or(first).to_string().into()
 }
 
 impl HttpClient for Client {
@@ -162,5 +157,28 @@ impl HttpClient for Client {
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, instant_acme::Error>> + Send>> {
         let response = self.clone().send(request);
         Box::pin(async { response.await.map_err(instant_acme::Error::Other) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_order_goes_through_the_proxy_of_the_environment() {
+        let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", proxy.local_addr().unwrap());
+        // SAFETY: nextest runs each test in a process of its own.
+        unsafe { std::env::set_var("HTTPS_PROXY", url) };
+        let directory = Directory { url: "https://acme.test/directory".to_owned(), ca_file: None };
+        let mut request = String::new();
+        tokio::select! {
+            order = Order::start(&directory, None, None, &[]) => panic!("{:?}", order.err()),
+            _ = async { BufReader::new(proxy.accept().await?.0).read_line(&mut request).await } => {}
+        }
+        assert_eq!(request, "CONNECT acme.test:443 HTTP/1.1\r\n");
     }
 }

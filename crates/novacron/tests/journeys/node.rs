@@ -7,5 +7,6 @@ pub mod daemon_crash;
 pub mod damaged_store;
 pub mod disk_full;
 pub mod node_logs;
+pub mod proxy;
 pub mod settings;
 pub mod state;

@@ -6,3 +6,4 @@ pub mod daemon;
 pub mod debs;
 pub mod halting_tool;
 pub mod qmp;
+pub mod web_server;

@@ -2,72 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::Path;
-use std::sync::Arc;
-
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use rustls::pki_types::PrivateKeyDer;
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::support::daemon::{Daemon, guest, list_dir, run_on_host};
-
-/// A private certificate authority.
-struct Authority(CertifiedIssuer<'static, KeyPair>);
-
-impl Authority {
-    fn new(name: &str) -> Self {
-        let mut params = CertificateParams::new(vec![]).unwrap();
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
-    }
-
-    /// A TLS configuration with a certificate for 127.0.0.1 from this CA.
-    fn server_config(&self) -> ServerConfig {
-        let key = KeyPair::generate().unwrap();
-        let own = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-        let certificate = own.signed_by(&key, &self.0).unwrap().der().clone();
-        let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-        ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(vec![certificate], key)
-            .unwrap()
-    }
-}
-
-type Files = BTreeMap<String, Vec<u8>>;
-
-/// Serves the files until the test's process exits.
-fn serve(listener: TcpListener, tls: ServerConfig, files: Files) {
-    let (tls, files) = (Arc::new(tls), Arc::new(files));
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let (tls, files) = (tls.clone(), files.clone());
-            std::thread::spawn(move || respond(tls, stream, &files));
-        }
-    });
-}
-
-/// Serves one request. Ignores write errors, because a client may reject the certificate.
-fn respond(tls: Arc<ServerConfig>, stream: TcpStream, files: &Files) {
-    let mut stream = StreamOwned::new(ServerConnection::new(tls).unwrap(), stream);
-    let mut head = [0; 4096];
-    let read = stream.read(&mut head).unwrap_or(0);
-    let head = String::from_utf8_lossy(&head[..read]);
-    let path = head.split(' ').nth(1).unwrap_or_default();
-    let Some(file) = files.get(path) else {
-        let _sent = stream.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n");
-        return;
-    };
-    let _sent = write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", file.len());
-    let _sent = stream.write_all(file);
-    stream.conn.send_close_notify();
-    let _sent = stream.flush();
-}
+use crate::support::web_server::{Authority, serve};
 
 /// A daemon with the catalogue at this URL, which trusts the authorities in the file.
 fn daemon(dir: &Path, catalogue: &str, trusted: &Path) -> Daemon {
@@ -93,15 +32,15 @@ fn an_https_image_is_downloaded_only_from_a_trusted_server() {
     let entry =
         format!("name = \"tiny/1\"\nos = \"Tiny\"\nurl = \"{image}\"\nsums = \"{sums_at}\"\n");
     let file = |path: &str, bytes: Vec<u8>| (path.to_owned(), bytes);
-    let files = Files::from([
+    let files = BTreeMap::from([
         file("/micro.tar", fs::read(&micro).unwrap()),
         file("/SUMS", format!("{}  micro.tar\n", &sums[..64]).into_bytes()),
         file("/catalogue.toml", format!("format = 1\n[[image]]\n{entry}").into_bytes()),
     ]);
     let (right, other) = (Authority::new("right"), Authority::new("other"));
-    serve(listener, right.server_config(), files);
+    serve(listener, Some(right.server_config("127.0.0.1")), move |path| files.get(path).cloned());
     let trusted = dir.path().join("trusted.pem");
-    fs::write(&trusted, other.0.pem()).unwrap();
+    fs::write(&trusted, other.pem()).unwrap();
     let mut daemon = daemon(dir.path(), &url("/catalogue.toml"), &trusted);
     daemon.up();
 
@@ -124,7 +63,7 @@ fn an_https_image_is_downloaded_only_from_a_trusted_server() {
     assert!(message.contains("apt install ca-certificates"), "{message}");
 
     // The trust store is reloaded for each download.
-    fs::write(&trusted, other.0.pem() + &right.0.pem()).unwrap();
+    fs::write(&trusted, other.pem() + &right.pem()).unwrap();
     let elsewhere = image.replace("127.0.0.1", "localhost");
     let message = daemon.fails_with(1, &["image", "import", &elsewhere, "--name", "micro"]);
     assert!(

@@ -2,7 +2,8 @@
 //! metadata addresses.
 //!
 //! Every request, also after a redirect or to a token service, needs verified TLS and an allowed
-//! address. The registries that the node's settings list are exempt.
+//! address. The registries that the node's settings list are exempt. A proxy resolves names itself,
+//! so its own rules must keep it from internal addresses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use reqwest::{Client, RequestBuilder, Url};
 const REDIRECTS_MAX: usize = 5;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
+const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
 const DENIED: &str = "loopback, link-local and metadata addresses are not allowed";
 
 /// The registries that a node contacts.
@@ -34,8 +36,22 @@ impl RegistryPolicy {
             return Err("an address without TLS is not allowed");
         }
         let literal = url.host_str().and_then(|host| host.trim_matches(['[', ']']).parse().ok());
+        if !is_listed && url.host_str().is_some_and(is_proxy) {
+            return Err("the host of the node's proxy is not allowed");
+        }
         if !is_listed && literal.is_some_and(self.is_denied) { Err(DENIED) } else { Ok(()) }
     }
+}
+
+/// Whether the daemon's environment names this host as its proxy. The operator has chosen it, so it
+/// may be on a loopback address, but it is no registry for users.
+fn is_proxy(host: &str) -> bool {
+    let proxies = PROXY_VARIABLES.iter().filter_map(|name| std::env::var(name).ok());
+    let mut urls = proxies.filter_map(|proxy| {
+        let without_scheme = proxy.split_once("://").map_or(proxy.as_str(), |(_, rest)| rest);
+        Url::parse(&format!("http://{without_scheme}")).ok()
+    });
+    urls.any(|url| url.domain() == Some(host))
 }
 
 /// An HTTP client that follows a [`RegistryPolicy`].
@@ -84,7 +100,7 @@ impl Resolve for Resolver {
         Box::pin(async move {
             let found: Vec<SocketAddr> =
                 tokio::net::lookup_host((name.as_str(), 0)).await?.collect();
-            if found.iter().any(|address| is_denied(address.ip())) {
+            if !is_proxy(name.as_str()) && found.iter().any(|address| is_denied(address.ip())) {
                 return Err(DENIED.into());
             }
             let addresses: Addrs = Box::new(found.into_iter());
@@ -96,6 +112,25 @@ impl Resolve for Resolver {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_proxy_on_the_loopback_is_used_but_is_no_registry() {
+        use tokio::io::{AsyncBufReadExt, BufReader};
+        let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = proxy.local_addr().unwrap().port();
+        // SAFETY: nextest runs each test in a process of its own.
+        unsafe { std::env::set_var("HTTPS_PROXY", format!("http://localhost:{port}")) };
+        let policy =
+            RegistryPolicy { insecure: Vec::new(), is_denied: |address| address.is_loopback() };
+        let client = GuardedClient::new(Arc::new(policy), false).unwrap();
+        assert!(client.get("https://localhost:5000/".parse().unwrap()).is_err());
+        let mut request = String::new();
+        tokio::select! {
+            sent = client.get("https://registry.test/".parse().unwrap()).unwrap().send() => panic!("{sent:?}"),
+            _ = async { BufReader::new(proxy.accept().await?.0).read_line(&mut request).await } => {}
+        }
+        assert_eq!(request, "CONNECT registry.test:443 HTTP/1.1\r\n");
+    }
 
     #[test]
     fn only_a_listed_registry_leads_to_plain_http() {
