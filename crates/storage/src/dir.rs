@@ -93,6 +93,11 @@ impl DirPool {
         .await
     }
 
+    /// Refuses a directory that is not a pool, such as a bare mount point.
+    pub async fn check_marked(path: PathBuf) -> Result<()> {
+        blocking(move || marker::check_marked(&path)).await
+    }
+
     /// Whether a directory can become a shared pool.
     pub async fn check_vacant(path: PathBuf, share: SharedPoolMember) -> Result<()> {
         blocking(move || marker::check_vacant(&path, &share)).await
@@ -209,8 +214,9 @@ impl Pool for DirPool {
     async fn usage(&self) -> Result<Usage> {
         let (path, share) = (self.inner.path.clone(), self.inner.share.clone());
         blocking(move || {
-            if let Some(share) = share {
-                marker::verify_mount(&path, &share)?;
+            match share {
+                Some(share) => marker::verify_mount(&path, &share)?,
+                None => marker::verify_local(&path)?,
             }
             let stat = rustix::fs::statvfs(&path);
             let stat = stat.map_err(|error| io_error::from_io(&path, "read", &error.into()))?;

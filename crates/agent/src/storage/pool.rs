@@ -45,6 +45,8 @@ pub struct Opening<'a> {
     pub spec: &'a PoolSpec,
     /// The node's own name.
     pub node: &'a str,
+    /// This node has had the pool open before, so its storage must not be initialized again.
+    pub was_opened: bool,
 }
 
 /// Opens pools by their spec; the node caches the opened pools.

@@ -10,6 +10,7 @@ pub mod images;
 pub mod killed_in_steps;
 pub mod local_import;
 pub mod lvm;
+pub mod mounts;
 pub mod moves;
 pub mod no_space;
 pub mod odd_paths;

@@ -87,9 +87,9 @@ impl LogicalVolume {
     /// The capacity of a thin pool, or why it cannot be used.
     fn pool_usage(&self, location: &str) -> Result<Usage> {
         let problem = match (self.attribute(0), self.attribute(7), self.attribute(8)) {
-            ('t', 'z', 'F' | 'M' | 'p') => "has failed or its metadata is full; see `lvs`",
+            ('t', 'z', 'F' | 'M' | 'p') => "has failed or its metadata is full; see `sudo lvs`",
             ('t', 'z', _) if self.data_percent.is_empty() => {
-                "is not active; run `lvchange --activate y` on it"
+                &format!("is not active; run `sudo lvchange --activate y {location}`")
             }
             ('t', 'z', health) => {
                 let is_full = health == 'D' || self.metadata_percent == "100.00";
@@ -97,7 +97,9 @@ impl LogicalVolume {
                 return Ok(Usage { total: self.size(), free: Bytes(free) });
             }
             // A guest could read the data of deleted volumes.
-            ('t', ..) => "does not zero new blocks; run `lvchange --zero y` on it",
+            ('t', ..) => {
+                &format!("does not zero new blocks; run `sudo lvchange --zero y {location}`")
+            }
             _ => "is not a thin pool",
         };
         Err(Error::unavailable(format!("{location} {problem}")))

@@ -84,6 +84,32 @@ pub fn open_local(path: &Path, node: Option<&str>) -> Result<File> {
     Ok(file)
 }
 
+/// Checks that the directory of a node-local pool has its marker.
+pub fn check_marked(path: &Path) -> Result<()> {
+    if read(path)?.is_some() {
+        return Ok(());
+    }
+    let path = path.display();
+    let message = format!("{path} is not the pool's directory: its marker file is missing");
+    Err(Error::unavailable(message).hint(format!(
+        "mount the pool's file system there; if its volumes are lost, create the empty file \
+         {path}/{MARKER}"
+    )))
+}
+
+/// Verifies that a node-local pool is still there and is writable.
+pub fn verify_local(path: &Path) -> Result<()> {
+    check_marked(path)?;
+    let marker = path.join(MARKER);
+    OpenOptions::new().write(true).open(&marker).map_err(io_error::at(&marker, "write"))?;
+    make_folders(path)?;
+    FOLDERS.iter().try_for_each(|name| {
+        let folder = path.join(name);
+        rustix::fs::access(&folder, rustix::fs::Access::WRITE_OK)
+            .map_err(|error| io_error::from_io(&folder, "write", &error.into()))
+    })
+}
+
 /// Records this node as the owner of a new pool. If two nodes race, the first wins.
 fn record_owner(path: &Path, node: &str) -> Result<()> {
     let part = path.join(format!("{OWNER}.{node}"));

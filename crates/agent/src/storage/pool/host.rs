@@ -71,6 +71,10 @@ impl Pools for HostPools {
         let pool = if pool.spec.shared {
             DirPool::open_shared(path, qemu_img, share(pool)).await?
         } else {
+            // A pool in the data directory is also absent after a state restore on a new machine.
+            if pool.was_opened && (pool.spec.path.is_some() || path.exists()) {
+                DirPool::check_marked(path.clone()).await?;
+            }
             // No other node can reach a pool inside the data directory.
             let node = pool.spec.path.as_ref().map(|_| pool.node.to_owned());
             DirPool::open_own(path, qemu_img, node).await?

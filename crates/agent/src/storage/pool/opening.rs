@@ -21,7 +21,9 @@ pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn
         let owner = Key::from(key::object::<PoolKind>(None, name));
         *secret = Secret::Plain(node.config.secrets.open(&owner, secret).await?);
     }
-    let opening = Opening { name, uid, spec: &spec, node: node.name() };
+    // A report keeps its path when the pool fails.
+    let was_opened = pool.status.on(node.name()).is_some_and(|usage| !usage.path.is_empty());
+    let opening = Opening { name, uid, spec: &spec, node: node.name(), was_opened };
     if spec.shared && !spec.kind.is_block() {
         initialize_pool(node, &opening).await?;
     }

@@ -503,7 +503,13 @@ async fn migration_does_not_overwrite_an_unrelated_file() {
     let volume = object::list::<Volume>(&fixture.user.store.snapshot(), None).remove(0);
     let (uid, size, format) = (volume.meta.uid, volume.spec.size, volume.spec.format);
     let pool = fixture.user.get::<Pool>("default").unwrap().unwrap();
-    let opening = Opening { name: "default", uid: pool.meta.uid, spec: &pool.spec, node: "n2" };
+    let opening = Opening {
+        name: "default",
+        uid: pool.meta.uid,
+        spec: &pool.spec,
+        node: "n2",
+        was_opened: false,
+    };
     let target_pool = fixture.machines[1].pools.open(&opening).await.unwrap();
     target_pool
         .volumes()
