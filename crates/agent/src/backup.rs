@@ -66,7 +66,7 @@ async fn reconcile(node: &Node, key: &Key) -> Result<()> {
         return Ok(());
     }
     match KindId::of_key(key.as_str()) {
-        Some(KindId::Repository) => repository::initialize(node, &state, key).await,
+        Some(KindId::Repository) => repository::check(node, &state, key).await,
         Some(KindId::BootTest) => Box::pin(boot_test::run(node, &state, key)).await,
         Some(KindId::BackupJob) => Box::pin(job::run(node, &state, key)).await,
         _ => match object::by_key::<Backup>(&state, key.as_str())? {

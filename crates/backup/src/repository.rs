@@ -18,6 +18,8 @@ const NAMESPACES: &str = "namespaces";
 const NAMESPACE_MARKER: &str = "created";
 const PACK_SIZE: usize = 16 << 20;
 
+const PROBE_DIRECTORY: &str = "check";
+const PROBE: &str = "probe";
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const PACKS: &str = "packs";
 pub(crate) const MARKS: &str = "marks";
@@ -55,6 +57,26 @@ impl Repository {
         let repository = Self { storage, pack_size: PACK_SIZE };
         repository.check_format().await?;
         Ok(repository)
+    }
+
+    /// Writes the object that [`Self::check_listing`] looks for.
+    pub async fn check_writing(&self) -> Result<()> {
+        self.storage
+            .put(&format!("{PROBE_DIRECTORY}/{PROBE}"), Bytes::from_static(b"probe\n"))
+            .await
+    }
+
+    /// Checks that listings work, and show the object of [`Self::check_writing`] if it exists.
+    /// Without them a backup could be written but not restored. Writes nothing.
+    pub async fn check_listing(&self) -> Result<()> {
+        let probe = optional(self.storage.get(&format!("{PROBE_DIRECTORY}/{PROBE}"), None).await)?;
+        let listed = self.storage.list(PROBE_DIRECTORY).await?;
+        if probe.is_none() || listed.iter().any(|object| object.name == PROBE) {
+            return Ok(());
+        }
+        let message =
+            "its listings omit objects that exist; an S3 URL needs the bucket in its path";
+        Err(Error::Storage(message.into()))
     }
 
     /// Writes packs smaller than the default and maximum of 16 MiB.

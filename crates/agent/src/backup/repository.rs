@@ -1,37 +1,81 @@
-//! Initializes repositories, and opens them with their decrypted credentials and keys.
+//! Initializes and checks repositories, and opens them with their decrypted credentials and keys.
 
 use novacron_backup::{Location, Repository, S3Location};
-use novacron_model::backup::repository::{RepositoryCheck, RepositoryState, S3Url};
+use novacron_model::backup::repository::{CHECK_INTERVAL, RepositoryCheck, RepositoryState, S3Url};
 use novacron_model::{BackupKey, Error, Name, Object, Repository as RepositoryKind, Result};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, Snapshot, object, version};
 
 use super::{commit, current, engine_error, run_while};
 use crate::node::{Node, project_of};
 use crate::report;
 
-/// Only this creates a repository. A node on which its directory is not mounted therefore fails,
-/// instead of filling its own disk with backups that no other node can see.
-pub(super) async fn initialize(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
+/// Checks a repository that is not ready, or whose periodic check is due.
+///
+/// Only this creates a repository, and only once. A node on which its directory is not mounted
+/// therefore fails, instead of filling its own disk with backups that no other node can see.
+pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
+    let is_periodic = version::active(state.state()) >= version::REPOSITORY_CHECKS;
     let repository = object::by_key::<RepositoryKind>(state, key.as_str())?;
-    let Some(repository) = repository.filter(|it| it.status.state != RepositoryState::Ready) else {
+    let Some(repository) = repository else { return Ok(()) };
+    let last = repository.status.check.as_ref();
+    let is_ready = repository.status.state == RepositoryState::Ready;
+    // The leader decides when a check is due. Half the interval allows for a different clock.
+    let is_recent = last
+        .and_then(|last| last.succeeded_at)
+        .is_some_and(|time| node.now().since(time) / 1000 < CHECK_INTERVAL.0 / 2);
+    if is_ready && (is_recent || !is_periodic) {
         return Ok(());
-    };
+    }
     let (uid, generation) = (repository.meta.uid, repository.meta.generation);
     let is_wanted = |state: &Snapshot| {
         current::<RepositoryKind>(node, state, key, uid)
             .is_some_and(|now| now.meta.generation == generation)
     };
-    let create = async {
-        Repository::create(&location(node, key, &repository).await?).await.map_err(engine_error)
+    let work = probe(node, key, &repository);
+    let Some(result) = run_while(node, is_wanted, work).await else { return Ok(()) };
+    // A check from before cluster version 5 has no time.
+    let succeeded_at = match last {
+        Some(last) if result.is_err() && last.error.is_some() => last.succeeded_at,
+        Some(last) if result.is_err() => last.succeeded_at.or(Some(repository.meta.created)),
+        _ => result.is_ok().then(|| node.now()),
     };
-    let Some(result) = run_while(node, is_wanted, create).await else { return Ok(()) };
-    let check = RepositoryCheck { node: node.config.node.clone(), generation, error: result.err() };
-    if repository.status.check.as_ref() != Some(&check) {
+    let check = RepositoryCheck {
+        node: node.config.node.clone(),
+        generation,
+        write_error: result.clone().ok().flatten().filter(|_| is_periodic),
+        error: result.err(),
+        succeeded_at: succeeded_at.filter(|_| is_periodic),
+    };
+    if last != Some(&check) {
         let mut txn = report::section(state, key, "check", &check)?;
         txn.preconditions.push(report::unchanged(state, key.as_str()));
         commit(node, state, key, txn).await?;
     }
     check.error.map_or(Ok(()), Err)
+}
+
+/// Opens, reads and lists a repository. Returns why it cannot be written, which does not keep it
+/// from serving restores.
+async fn probe(
+    node: &Node,
+    key: &Key,
+    repository: &Object<RepositoryKind>,
+) -> Result<Option<Error>> {
+    let location = location(node, key, repository).await?;
+    let last = repository.status.check.as_ref();
+    let exists = last.is_some_and(|last| last.error.is_none() || last.succeeded_at.is_some());
+    let opened = if exists {
+        Repository::open(&location).await
+    } else {
+        Repository::create(&location).await
+    };
+    let opened = opened.map_err(engine_error)?;
+    // A bucket that keeps versions would collect one with each periodic write.
+    let is_known_writable = repository.status.state == RepositoryState::Ready
+        && last.is_some_and(|last| last.write_error.is_none() && last.succeeded_at.is_some());
+    let written = if is_known_writable { Ok(()) } else { opened.check_writing().await };
+    opened.check_listing().await.map_err(engine_error)?;
+    Ok(written.err().map(engine_error))
 }
 
 /// `owner` is the object whose work needs the repository.

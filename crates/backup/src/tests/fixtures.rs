@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
@@ -39,6 +40,8 @@ pub struct Memory {
     fault: Mutex<Option<(Fault, i64)>>,
     /// The most bytes that this client's writes may fill the store to.
     pub capacity: Mutex<Option<usize>>,
+    /// Makes listings empty, as those of an S3 server are whose URL lacks the bucket.
+    pub lists_nothing: AtomicBool,
     pub paused: Notify,
     pub resume: Notify,
 }
@@ -144,6 +147,9 @@ impl Storage for Memory {
     }
 
     async fn list(&self, directory: &str) -> Result<Vec<Object>> {
+        if self.lists_nothing.load(Ordering::Relaxed) {
+            return Ok(Vec::new());
+        }
         self.operate(|objects| {
             let listed = objects.iter().filter_map(|(path, (data, modified))| {
                 let name = path.strip_prefix(directory)?.strip_prefix('/')?.to_owned();

@@ -2,9 +2,11 @@
 
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::fixtures::{assert_clean, back_up, disk, holds, key, prune_twice};
+use super::fixtures::{Memory, assert_clean, back_up, disk, holds, key, prune_twice};
 use crate::{CHUNK_SIZE, Error, Key, Location, Repository, S3Location};
 
 #[test]
@@ -65,6 +67,22 @@ async fn an_unmounted_directory_is_not_an_empty_repository() {
     std::fs::remove_dir_all(&path).unwrap();
     assert!(matches!(namespace.list().await, Err(Error::NotRepository(_))));
     assert!(matches!(namespace.manifest("a").await, Err(Error::NotRepository(_))));
+}
+
+#[tokio::test]
+async fn the_checks_find_a_store_that_is_full_or_lists_nothing() {
+    let memory = Arc::new(Memory::default());
+    let repository = Repository::create_on(memory.clone()).await.unwrap();
+    repository.check_writing().await.unwrap();
+    repository.check_listing().await.unwrap();
+
+    *memory.capacity.lock().unwrap() = Some(0);
+    assert!(matches!(repository.check_writing().await, Err(Error::Full(_))));
+    repository.check_listing().await.unwrap();
+
+    memory.lists_nothing.store(true, Ordering::Relaxed);
+    let error = repository.check_listing().await.unwrap_err().to_string();
+    assert!(error.contains("listings omit objects"), "{error}");
 }
 
 #[tokio::test]

@@ -2,13 +2,13 @@
 //! maintains them.
 
 use novacron_model::backup::repository::{
-    RepositorySpec, RepositoryState, RepositoryStatus, S3Url,
+    CHECK_INTERVAL, RepositorySpec, RepositoryState, RepositoryStatus, S3Url,
 };
 use novacron_model::cluster::node::NodeState;
 use novacron_model::request::Draft;
 use novacron_model::storage::volume::Location;
 use novacron_model::{Error, Name, Node, Object, Repository, Result, Seconds, Time};
-use novacron_store::{Precondition, Snapshot, Txn, object};
+use novacron_store::{Precondition, Snapshot, Txn, object, version};
 
 use super::{assign, guarded_txn, unassign};
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, immutable_field};
@@ -63,7 +63,7 @@ impl Resource for Repository {
             let kinds = "backups, archived volumes, jobs, policies or DR plans";
             let message = format!("repository \"{value}\" is used by {users} {kinds}");
             return Err(Error::conflict(message)
-                .hint("delete its backups first; `backup delete --force` keeps their data"));
+                .hint("delete its backups first; with --force, that keeps their data"));
         }
         let mut txn = Txn::new().require(Precondition::NoIndex(name, value));
         request.remove(&mut txn, old)?;
@@ -148,17 +148,35 @@ pub(crate) fn resolve(
         .hint(format!("see the reason in `novacron repository show {name}`")))
 }
 
-/// Has a node open the repository after every change of its spec.
+/// Has a node check the repository after every change of its spec, and then periodically.
 pub(crate) fn plan(state: &Snapshot, repository_key: &str, now: Time) -> Result<Plan> {
     let Some(repository) = object::by_key::<Repository>(state, repository_key)? else {
         return Ok(Plan::default());
     };
     let location = repository.status.location.as_ref();
     if repository.status.state == RepositoryState::Ready {
-        let txn = location.map(|_| unassign(state, repository_key));
-        return Ok(txn.map(Plan::commit).unwrap_or_default());
+        let next = next_check(state, &repository.status, now);
+        if next.is_none_or(|next| next > now) {
+            let txn = location.map(|_| unassign(state, repository_key));
+            return Ok(txn.map(Plan::commit).or(next.map(Plan::wake)).unwrap_or_default());
+        }
     }
     keep_assigned(state, repository_key, &Name::new(repository.name())?, location, now)
+}
+
+/// When a ready repository is checked again. That waits for the node of the last check, because
+/// another one may lack its directory.
+fn next_check(state: &Snapshot, status: &RepositoryStatus, now: Time) -> Option<Time> {
+    let check = status.check.as_ref()?;
+    if version::active(state.state()) < version::REPOSITORY_CHECKS {
+        return None;
+    }
+    let is_removed =
+        object::get::<Node>(state, None, check.node.as_str()).is_ok_and(|node| node.is_none());
+    if !is_removed && !is_responding(state, &check.node) {
+        return Some(now.plus(CHECK_INTERVAL));
+    }
+    Some(check.succeeded_at.map_or(now, |time| time.plus(CHECK_INTERVAL)))
 }
 
 /// The node for work that needs only the repository: preferably the one that last opened it.

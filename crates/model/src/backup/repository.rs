@@ -12,6 +12,7 @@ use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::secret::Secret;
 use crate::storage::volume::Location;
+use crate::units::{Seconds, Time};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Repository;
@@ -44,10 +45,14 @@ impl Kind for Repository {
 
     fn summarize(meta: &Meta, _spec: &RepositorySpec, status: &mut RepositoryStatus) {
         let check = status.check.as_ref().filter(|check| check.generation >= meta.generation);
+        let write_error = check.and_then(|check| check.write_error.as_ref());
         (status.state, status.reason) = match check.map(|check| &check.error) {
             None => (RepositoryState::Pending, None),
             Some(Some(error)) => (RepositoryState::Failed, Some(error.message.clone())),
-            Some(None) => (RepositoryState::Ready, None),
+            Some(None) => (
+                RepositoryState::Ready,
+                write_error.map(|error| format!("it can only be read: {error}")),
+            ),
         };
     }
 }
@@ -113,7 +118,7 @@ pub struct RepositoryStatus {
     pub state: RepositoryState,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The node that is opening or initializing it. Writer: the repository controller.
+    /// The node that is checking or initializing it. Writer: the repository controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub location: Option<Location>,
     /// Writer: the agent of `location.node`.
@@ -126,20 +131,29 @@ pub struct RepositoryStatus {
 pub enum RepositoryState {
     #[default]
     Pending,
-    /// A node has opened it since its spec last changed.
+    /// A node has read and listed it, since its spec last changed and at its last periodic check.
     Ready,
-    /// It could not be opened; the node keeps trying.
+    /// It could not be read or listed; the node keeps trying.
     Failed,
 }
 
-/// The result of opening a repository.
+/// The result of checking a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RepositoryCheck {
     pub node: Name,
     pub generation: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Error>,
+    /// Why it could not be written when it last became ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_error: Option<Error>,
+    /// The time of the last successful check. A repository that has one is never initialized again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub succeeded_at: Option<Time>,
 }
+
+/// How often a ready repository is checked.
+pub const CHECK_INTERVAL: Seconds = Seconds(600);
 
 #[cfg(test)]
 mod tests {
