@@ -4,9 +4,12 @@
 
 pub(crate) mod data_path;
 mod desired;
+mod status;
 
 pub(crate) mod balancer;
 
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +17,8 @@ use futures::stream::{BoxStream, StreamExt};
 use novacron_model::monitoring::event::Level;
 use novacron_model::network::{self, NetworkKind, NetworkNode};
 use novacron_model::{Network, Object, Result, key};
-use novacron_network::driver::Failures;
-use novacron_store::{Key, Selection, Snapshot, Watch, object};
+use novacron_network::driver::{Failures, Inspection};
+use novacron_store::{Key, Selection, Snapshot, Watch, object, version};
 use tokio::time::{Instant, sleep_until};
 
 use crate::compute::vm::bridges;
@@ -34,9 +37,11 @@ pub(crate) async fn run(node: Arc<Node>) {
     };
     let (mut backoff, mut repair_at) = (BACKOFF_MIN, Instant::now());
     let interval = node.config.timing.usage;
+    let mut inspected = Inspected::default();
     while !node.shutdown.is_cancelled() {
         // A new watch skips the changes that this pass covers.
-        let revision = node.store.snapshot().revision();
+        let state = node.store.snapshot();
+        let revision = state.revision();
         let watch = |kind: &str| node.store.watch(Selection::Prefix(format!("{kind}/")), revision);
         let mut watches = WATCHED.map(watch);
         let repair = Instant::now() >= repair_at;
@@ -44,7 +49,10 @@ pub(crate) async fn run(node: Arc<Node>) {
             repair_at = Instant::now() + interval;
         }
         let failures = data_path::apply(&node, repair).await;
-        let next = if report_all(&node, &failures).await && failures.is_empty() {
+        inspected.refresh(&node, repair).await;
+        let next = if report_all(&node, &state, &failures, inspected.result.as_ref()).await
+            && failures.is_empty()
+        {
             backoff = BACKOFF_MIN;
             repair_at
         } else {
@@ -56,6 +64,23 @@ pub(crate) async fn run(node: Arc<Node>) {
             () = sleep_until(next) => {}
             is_open = next_change(&mut watches) => if !is_open { return; },
             Some(()) = links.next() => wake_guests(&node),
+        }
+    }
+}
+
+/// The last inspection of this node's managed networks.
+#[derive(Default)]
+struct Inspected {
+    result: Option<Inspection>,
+    peers: BTreeSet<Ipv4Addr>,
+}
+
+impl Inspected {
+    /// Inspects at each repair, for the first managed network, and when the members change.
+    async fn refresh(&mut self, node: &Node, repair: bool) {
+        let peers = data_path::peers(node).await;
+        if repair || self.result.is_none() || peers != self.peers {
+            *self = Self { result: node.config.network.inspect().await, peers };
         }
     }
 }
@@ -75,19 +100,40 @@ fn wake_guests(node: &Node) {
     }
 }
 
-/// Reports changes; returns `false` if a report failed.
-async fn report_all(node: &Node, failures: &Failures) -> bool {
+/// Reports changes; returns `false` if a report failed. A network that `applied` lacks has not been
+/// checked yet, and waits for the next pass.
+async fn report_all(
+    node: &Node,
+    applied: &Snapshot,
+    failures: &Failures,
+    inspection: Option<&Inspection>,
+) -> bool {
     let state = node.store.snapshot();
     // A node's removal deletes its reports, and its daemon must not restore them before it stops.
     if state.get(&key::object::<novacron_model::Node>(None, node.name())).is_none() {
         return false;
     }
     let mut all_reported = true;
-    for key in object_keys(&state) {
+    for key in object_keys(applied) {
         let result = match object::by_key::<Network>(&state, key.as_str()) {
             Ok(Some(network)) if network.spec.kind != NetworkKind::User => {
-                let reason = check(node, &network, failures).await.err();
-                report(node, &state, &key, &network, reason.map(|error| error.message)).await
+                let name = node.config.node.clone();
+                let inspection = inspection.filter(|_| network.spec.kind == NetworkKind::Managed);
+                let current = match (check(node, &network, failures).await, inspection) {
+                    // A passing failure must not raise the network's MTU.
+                    (Err(error), _) => NetworkNode {
+                        max_mtu: network.status.on(node.name()).and_then(|last| last.max_mtu),
+                        ..NetworkNode::failed(name, error.message)
+                    },
+                    (Ok(()), None) => NetworkNode::ready(name),
+                    (Ok(()), Some(found))
+                        if version::active(state.state()) < version::NETWORK_INSPECTION =>
+                    {
+                        status::of_managed_before_version_5(&name, &network, found)
+                    }
+                    (Ok(()), Some(found)) => status::of_managed(&name, &network, found),
+                };
+                report(node, &state, &key, &network, current).await
             }
             Ok(_) => Ok(()),
             Err(error) => Err(error),
@@ -115,6 +161,8 @@ async fn check(node: &Node, network: &Object<Network>, failures: &Failures) -> R
         return Ok(());
     }
     let failure = failures.networks.get(&network.meta.uid).cloned();
+    let is_managed = network.spec.kind == NetworkKind::Managed;
+    let failure = failure.or_else(|| failures.host.clone().filter(|_| is_managed));
     node.config.network.check().and(failure.map_or(Ok(()), Err)).map_err(|mut error| {
         error.message = format!("{} on node \"{}\"", error.message, node.name());
         error
@@ -126,25 +174,26 @@ async fn report(
     state: &Snapshot,
     key: &Key,
     network: &Object<Network>,
-    reason: Option<String>,
+    current: NetworkNode,
 ) -> Result<()> {
-    let current = NetworkNode { node: node.config.node.clone(), ready: reason.is_none(), reason };
     let before = network.status.on(node.name());
     if before == Some(&current) {
         return Ok(());
     }
     let section = format!("{}/{}", network::NODES, node.name());
     let mut txn = report::section(state, key, &section, &current)?;
-    let (level, kind) = if current.ready {
-        (Level::Info, "network.ready")
-    } else {
-        (Level::Warning, "network.failed")
+    let (level, kind) = match (current.ready, &current.reason) {
+        (true, None) => (Level::Info, "network.ready"),
+        (true, Some(_)) => (Level::Warning, "network.degraded"),
+        (false, _) => (Level::Warning, "network.failed"),
     };
     let text = match &current.reason {
         Some(reason) => format!("network \"{}\": {reason}", network.name()),
         None => format!("network \"{}\" is ready on node \"{}\"", network.name(), node.name()),
     };
-    report::add_event(&mut txn, node, network, level, kind, text)?;
+    if before.is_none_or(|before| before.reason != current.reason) {
+        report::add_event(&mut txn, node, network, level, kind, text)?;
+    }
     if let Err(error) = node.commit(txn).await {
         report::warn(key, &error);
     }

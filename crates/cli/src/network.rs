@@ -8,8 +8,10 @@ pub mod nic;
 pub mod port;
 pub mod security_group;
 
+use std::time::Duration;
+
 use clap::Args;
-use novacron_model::network::{Cidr, NetworkKind};
+use novacron_model::network::{Cidr, NetworkKind, NetworkState};
 use novacron_model::{Kind, Network, Object};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -17,9 +19,10 @@ use serde_json::{Value, json};
 use crate::args::{put, typed};
 use crate::client::ApiRequest;
 use crate::failure::{Failure, Result};
+use crate::output;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, labels, lines, text};
+use crate::table::{Column, labels, lines, one_line, text};
 use crate::verbs::{Help, NoFlags, Resource};
 
 impl Resource for Network {
@@ -34,10 +37,11 @@ impl Resource for Network {
         Column::NAME,
         Column::new("State", |network| text(&network.status.state)),
         Column::detail("Reason", |network| text(&network.status.reason)),
+        Column::detail("Warnings", |network| lines(warnings(network).cloned())),
         Column::new("Kind", |network| text(&network.spec.kind)),
         Column::new("Subnet", |network| text(&network.spec.subnet)),
         Column::detail("IPv6 subnet", |network| text(&network.spec.subnet6)),
-        Column::detail("MTU", |network| text(&network.spec.mtu)),
+        Column::detail("MTU", |network| text(&network.status.mtu.or(network.spec.mtu))),
         Column::detail("Gateway", |network| {
             text(&network.status.gateway.as_ref().map(|gateway| &gateway.node))
         }),
@@ -98,7 +102,7 @@ pub struct CreateFlags {
     #[arg(long = "subnet", value_name = "CIDR", value_parser = typed::<Cidr>)]
     #[arg(conflicts_with = "bridge")]
     subnets: Vec<Cidr>,
-    /// MTU of a managed network, 50 less than that between the nodes [default: 1450]
+    /// MTU of a managed network [default: what the nodes' links allow, up to 1450]
     #[arg(long, value_name = "BYTES", requires = "subnets")]
     mtu: Option<u32>,
 }
@@ -116,21 +120,45 @@ async fn patch_spec<K: Kind>(
     Ok(session.client.call(call).await?.value)
 }
 
+fn warnings(network: &Object<Network>) -> impl Iterator<Item = &String> {
+    network.status.nodes.iter().flat_map(|node| &node.warnings)
+}
+
+/// Waits briefly for the nodes' first check of a new network, and prints what they have found.
+async fn print_findings(session: &Session, name: &str) {
+    const POLL_INTERVAL: Duration = Duration::from_millis(100);
+    const POLLS_MAX: usize = 100;
+    let noun = ResourceKind::<Network>::new(&[]);
+    for _ in 0..POLLS_MAX {
+        // The network has been created, so this is no failure of the command.
+        let Ok(network) = session.get(&noun, name).await else { return };
+        if network.status.state != NetworkState::Pending {
+            for finding in network.status.reason.iter().chain(warnings(&network)) {
+                output::note(format!("warning: {}", one_line(finding)));
+            }
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Counts the nodes where the network is ready, out of those that have reported.
 fn ready(network: &Object<Network>) -> String {
     if network.spec.kind == NetworkKind::User {
         return "all".to_owned();
     }
     let nodes = &network.status.nodes;
-    format!("{} of {}", nodes.iter().filter(|node| node.ready).count(), nodes.len())
+    let ready = nodes.iter().filter(|node| node.ready && node.reason.is_none());
+    format!("{} of {}", ready.count(), nodes.len())
 }
 
 /// The status reported by each node, one per line.
 fn nodes(network: &Object<Network>) -> String {
-    lines(network.status.nodes.iter().map(|report| {
-        let state = if report.ready { "ready".to_owned() } else { text(&report.reason) };
-        format!("{}: {state}", report.node)
-    }))
+    lines(
+        network.status.nodes.iter().map(|report| {
+            format!("{}: {}", report.node, report.reason.as_deref().unwrap_or("ready"))
+        }),
+    )
 }
 
 #[cfg(test)]

@@ -55,6 +55,10 @@ impl Resource for Network {
         Ok(Admitted::done(txn))
     }
 
+    fn complete(state: &Snapshot, network: &mut Object<Self>) {
+        routing::hide_stale_problems(state, network);
+    }
+
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         let (old, new) = (&old.spec, &new.spec);
         let fields = [

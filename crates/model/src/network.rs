@@ -31,8 +31,11 @@ pub const DEFAULT: &str = "user";
 /// Prefix of the per-node status sections: `nodes/NODE`.
 pub const NODES: &str = "nodes";
 
-/// The default MTU of a managed network: Ethernet's 1500 bytes less the VXLAN headers.
+/// The largest MTU that a managed network derives: Ethernet's 1500 bytes less the VXLAN headers.
 pub const DEFAULT_MTU: u32 = 1450;
+/// The smallest MTUs that guests accept.
+const IPV4_MTU_MIN: u32 = 576;
+const IPV6_MTU_MIN: u32 = 1280;
 
 /// Index of ports and floating IPs by network uid. Set on port specs and `floating-ip#binding`.
 pub const ATTACHED_INDEX: &str = "attached-to-network";
@@ -80,8 +83,13 @@ impl Kind for Network {
             return;
         }
         status.reason = status.nodes.iter().find_map(|node| node.reason.clone());
+        status.mtu = (spec.kind == NetworkKind::Managed).then(|| status.effective_mtu(spec));
+        let impaired = status.nodes.iter().find(|node| node.ready && node.reason.is_some());
         status.state = if status.nodes.is_empty() {
             NetworkState::Pending
+        } else if let Some(node) = impaired {
+            status.reason.clone_from(&node.reason);
+            NetworkState::Degraded
         } else if status.nodes.iter().any(|node| node.ready) {
             NetworkState::Ready
         } else {
@@ -117,7 +125,8 @@ pub struct NetworkSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub subnet6: Option<Cidr>,
-    /// For kind `managed`: 50 bytes less than the MTU between the nodes. Defaults to 1450.
+    /// For kind `managed`: the guests' MTU. Defaults to the largest that the nodes' links allow, up
+    /// to 1450.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1280, maximum = 8950)]
     pub mtu: Option<u32>,
@@ -152,6 +161,11 @@ impl NetworkSpec {
         self.kind == NetworkKind::Managed || self.filter
     }
 
+    /// The smallest MTU that the network derives from its nodes' links.
+    pub fn min_mtu(&self) -> u32 {
+        if self.subnet6.is_some() { IPV6_MTU_MIN } else { IPV4_MTU_MIN }
+    }
+
     /// Whether its NICs have ports. Each node then keeps the network in a namespace of its own.
     pub fn has_ports(&self) -> bool {
         self.is_filtered() || self.vlan.is_some()
@@ -166,6 +180,9 @@ pub struct NetworkStatus {
     /// Derived: why the network is not ready on some node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// For kind `managed`: the MTU in effect. Writer: the network's planner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u32>,
     /// One section per node that has checked the network, except for kind `user`. Writer: that
     /// node's agent.
     #[serde(default)]
@@ -179,6 +196,17 @@ pub struct NetworkStatus {
 }
 
 impl NetworkStatus {
+    /// The MTU of a managed network.
+    pub fn effective_mtu(&self, spec: &NetworkSpec) -> u32 {
+        spec.mtu.or(self.mtu).unwrap_or(DEFAULT_MTU)
+    }
+
+    /// The largest MTU, up to the default, that all nodes allow.
+    pub fn derived_mtu(&self, spec: &NetworkSpec) -> u32 {
+        let limits = self.nodes.iter().filter_map(|node| node.max_mtu);
+        limits.fold(DEFAULT_MTU, u32::min).max(spec.min_mtu())
+    }
+
     /// The status reported by a node.
     pub fn on(&self, node: &str) -> Option<&NetworkNode> {
         self.nodes.iter().find(|entry| entry.node.as_str() == node)
@@ -193,6 +221,9 @@ pub enum NetworkState {
     Pending,
     /// At least one node is ready.
     Ready,
+    /// NICs can be plugged in, but on some node the guests lack DNS or outbound traffic, or lose
+    /// large packets.
+    Degraded,
     Failed,
 }
 
@@ -201,9 +232,25 @@ pub enum NetworkState {
 pub struct NetworkNode {
     pub node: Name,
     pub ready: bool,
-    /// Why the network is not ready.
+    /// Why the network is not ready or, if it is, what does not work for its guests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// For kind `managed`: the largest MTU that the node's links allow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_mtu: Option<u32>,
+    /// What limits the guests although the network works, such as an overlapping subnet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+impl NetworkNode {
+    pub fn ready(node: Name) -> Self {
+        Self { node, ready: true, reason: None, max_mtu: None, warnings: Vec::new() }
+    }
+
+    pub fn failed(node: Name, reason: String) -> Self {
+        Self { ready: false, reason: Some(reason), ..Self::ready(node) }
+    }
 }
 
 #[cfg(test)]
@@ -231,9 +278,9 @@ mod tests {
         let spec = bridged("br0");
         let state = |ready: &[bool]| {
             let node = |ready: &bool| NetworkNode {
-                node: Name::new("n").unwrap(),
                 ready: *ready,
                 reason: (!ready).then(|| "gone".to_owned()),
+                ..NetworkNode::ready(Name::new("n").unwrap())
             };
             let nodes = ready.iter().map(node).collect();
             let mut status = NetworkStatus { nodes, ..NetworkStatus::default() };
@@ -244,6 +291,20 @@ mod tests {
         assert_eq!(state(&[true]), (NetworkState::Ready, false));
         assert_eq!(state(&[true, false]), (NetworkState::Ready, true));
         assert_eq!(state(&[false]), (NetworkState::Failed, true));
+    }
+
+    #[test]
+    fn one_impaired_node_degrades_a_network_and_the_smallest_link_sets_its_mtu() {
+        let spec = NetworkSpec { kind: NetworkKind::Managed, ..NetworkSpec::default() };
+        let node = |max_mtu| NetworkNode { max_mtu, ..NetworkNode::ready(Name::new("n").unwrap()) };
+        let mut status =
+            NetworkStatus { nodes: vec![node(Some(8950)), node(None)], ..NetworkStatus::default() };
+        Network::summarize(&meta(), &spec, &mut status);
+        assert_eq!((status.state, status.mtu), (NetworkState::Ready, Some(1450)));
+        status.nodes.push(NetworkNode { reason: Some("no DNS".to_owned()), ..node(Some(1350)) });
+        Network::summarize(&meta(), &spec, &mut status);
+        assert_eq!((status.state, status.derived_mtu(&spec)), (NetworkState::Degraded, 1350));
+        assert_eq!(status.reason.as_deref(), Some("no DNS"));
     }
 
     fn meta() -> Meta {

@@ -28,6 +28,30 @@ pub trait NetworkDriver: Send + Sync + 'static {
     /// Makes the data path match `desired`, and removes networks that it does not list. Idempotent.
     /// With `repair`, it also rewrites the parts that it believes to be current.
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures;
+
+    /// Tests what the last [`Self::apply`] has set up for managed networks. It takes seconds if
+    /// packets are dropped, and sends none off the host. `None` if there is nothing to test.
+    async fn inspect(&self) -> Option<Inspection> {
+        None
+    }
+
+    /// Whether [`NodeNetworks::has_user_mode_guests`] is needed, because guests run as root.
+    fn guests_are_root(&self) -> bool {
+        false
+    }
+}
+
+/// What a node offers the guests of its managed networks.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Inspection {
+    /// Why they have no outbound traffic or no DNS. Tenants see it, so it names no address.
+    pub problem: Option<String>,
+    /// The MTU of the link with the default route, if there is one.
+    pub default_route_mtu: Option<u32>,
+    /// The MTU of the link to the other nodes, if there are any.
+    pub underlay_mtu: Option<u32>,
+    /// The networks that the node has routes to.
+    pub host_networks: Vec<Cidr>,
 }
 
 /// The parts of the desired state that are not in effect.
@@ -69,6 +93,12 @@ pub struct NodeNetworks {
     pub networks: Vec<NetworkConfig>,
     /// The underlay addresses of all cluster members.
     pub members: BTreeSet<Ipv4Addr>,
+    /// The cluster has a managed network.
+    pub has_managed_networks: bool,
+    /// The underlay addresses of the other members, if a managed network exists.
+    pub peers: BTreeSet<Ipv4Addr>,
+    /// A guest with a user-mode NIC may run. It connects to other hosts from its own process.
+    pub has_user_mode_guests: bool,
     /// Other nodes may have managed networks, and so accept VXLAN packets from this one.
     pub has_vxlan_peers: bool,
     /// Translations of the floating IPs that this node is the gateway for.

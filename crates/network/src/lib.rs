@@ -7,12 +7,13 @@
 //! * [`privileges`]: checks that this process has the required privileges.
 //! * [`driver`], [`linux`], [`namespace`]: managed networks, and bridge networks with ports.
 //!
-//! This crate changes no link and no table except its own. The host's administrator creates the
-//! bridges of bridge networks and assigns their addresses.
+//! This crate changes no link and no table except its own, and in a [`firewall`] of the host only
+//! the rules that it has added. The host's administrator creates the bridges of bridge networks and
+//! assigns their addresses.
 
 mod arp;
 pub mod driver;
-pub mod firewalls;
+pub mod firewall;
 mod links;
 pub mod linux;
 pub mod namespace;

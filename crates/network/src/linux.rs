@@ -17,20 +17,28 @@
 //! * `port_rules`, `router_rules`, `host_rules`: the rulesets, which `nftables` changes atomically.
 //! * `dnsmasq`: DHCP, router advertisements and DNS.
 //! * `host`: the node's rules, floating IPs and Docker's firewall.
+//! * `outbound`, `resolvers`: the other firewalls and the DNS relay.
+//! * `inspection`, `probe`: the test that those work.
 
+mod br_netfilter;
 mod bridged;
 mod dnsmasq;
 mod host;
 mod host_rules;
+mod inspection;
 mod nftables;
+mod outbound;
 mod overlay;
 mod port_rules;
+mod probe;
 mod process;
+mod resolvers;
 mod router_rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::Ipv4Addr;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -39,12 +47,17 @@ use novacron_model::network::addressing::RESERVED;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use crate::driver::{Failures, NetworkConfig, NetworkDriver, NodeNetworks, Uplink};
+use crate::driver::{Failures, Inspection, NetworkConfig, NetworkDriver, NodeNetworks, Uplink};
 use crate::namespace::{self, Namespace};
 use host::Host;
 pub(crate) use host::own_addresses;
+pub use inspection::host_networks;
 use nftables::Table;
+use outbound::Outbound;
+pub(crate) use overlay::UPLINK_PREFIX;
 use process::Holder;
+pub(crate) use resolvers::DNS_RELAY;
+use resolvers::Resolvers;
 
 /// The UDP port of VXLAN.
 pub const VXLAN_PORT: u16 = 4789;
@@ -52,14 +65,24 @@ pub const VXLAN_PORT: u16 = 4789;
 /// Returns the user id of a VM's guest process.
 pub type GuestUser = fn(Uuid) -> u32;
 
+/// What the driver may do on its host.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct HostOptions {
+    /// Without it, guests run as root.
+    pub guest_user: Option<GuestUser>,
+    /// Keep confined guests from the node's loopback addresses. It needs `guest_user`.
+    pub block_loopback: bool,
+    /// Add rules to ufw and firewalld.
+    pub manage_firewall: bool,
+}
+
 pub struct LinuxNetworks {
     state: Arc<Mutex<State>>,
+    guests_are_root: bool,
 }
 
 impl LinuxNetworks {
-    /// Without `guest_user`, guests run as root. With it and `block_loopback`, confined guests are
-    /// kept from the node's loopback addresses.
-    pub fn new(data_dir: &Path, guest_user: Option<GuestUser>, block_loopback: bool) -> Self {
+    pub fn new(data_dir: &Path, options: HostOptions) -> Self {
         let dir = namespace::networks_dir(data_dir);
         // Distinguishes the tables and files of two daemons on one machine.
         let hash = dir.as_os_str().as_encoded_bytes().iter().fold(0x811c_9dc5_u32, |hash, byte| {
@@ -67,10 +90,26 @@ impl LinuxNetworks {
         });
         let tag = format!("{hash:08x}");
         let public_dir = Path::new("/run").join(format!("novacron-{tag}"));
-        let host = Host::new(dir.join("host"), tag, guest_user, block_loopback);
-        let state =
-            State { dir, public_dir, host, instances: BTreeMap::new(), refused: BTreeSet::new() };
-        Self { state: Arc::new(Mutex::new(state)) }
+        let state = State {
+            host: Host::new(dir.join("host"), tag, options.guest_user, options.block_loopback),
+            outbound: Outbound::new(&dir, options.manage_firewall),
+            resolvers: None,
+            instances: BTreeMap::new(),
+            refused: BTreeSet::new(),
+            dir,
+            public_dir,
+        };
+        Self { state: Arc::new(Mutex::new(state)), guests_are_root: options.guest_user.is_none() }
+    }
+
+    /// Removes the processes, links and rules that a daemon has left for this data directory.
+    pub fn remove_all(data_dir: &Path) -> Result<()> {
+        let driver = Self::new(data_dir, HostOptions::default());
+        let mut state = driver.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let nothing = NodeNetworks::default();
+        let firewalls = state.outbound.apply_firewalls(&nothing, true);
+        let failures = state.apply(nothing, true);
+        failures.host.or(failures.networks.into_values().next()).map_or(firewalls, Err)
     }
 
     /// Whether this process can install nftables rules.
@@ -93,7 +132,7 @@ impl LinuxNetworks {
         match programs.into_iter().find(|(program, _)| namespace::find_program(program).is_none()) {
             Some((program, package)) => {
                 Err(Error::unsupported(format!("managed networks need the program {program}"))
-                    .hint(format!("apt install {package}")))
+                    .hint(format!("sudo apt install {package}")))
             }
             None => Ok(()),
         }
@@ -130,6 +169,20 @@ impl NetworkDriver for LinuxNetworks {
             Failures { host: Some(error), networks }
         })
     }
+
+    async fn inspect(&self) -> Option<Inspection> {
+        let state = Arc::clone(&self.state);
+        let work = move || {
+            let inspector =
+                state.lock().unwrap_or_else(PoisonError::into_inner).outbound.inspector.clone();
+            inspector.map(|inspector| inspector.inspect())
+        };
+        tokio::task::spawn_blocking(work).await.ok().flatten()
+    }
+
+    fn guests_are_root(&self) -> bool {
+        self.guests_are_root
+    }
 }
 
 struct State {
@@ -137,6 +190,9 @@ struct State {
     /// Holds the files that dnsmasq reads after it has dropped root.
     public_dir: PathBuf,
     host: Host,
+    outbound: Outbound,
+    /// Read at each repair, while there are managed networks.
+    resolvers: Option<Resolvers>,
     instances: BTreeMap<Uuid, Instance>,
     /// The floating IPs that are not in effect, because they are the node's own addresses.
     refused: BTreeSet<Ipv4Addr>,
@@ -152,7 +208,15 @@ struct Instance {
 impl State {
     fn apply(&mut self, mut desired: NodeNetworks, repair: bool) -> Failures {
         self.refuse_own_addresses(&mut desired);
+        // A network that exists keeps its rules even if a program has been uninstalled since.
+        desired.has_managed_networks = desired.networks.iter().any(|network| {
+            network.overlay().is_some() && self.dir.join(network.uid.to_string()).exists()
+        }) || (desired.has_managed_networks
+            && LinuxNetworks::check_requirements().is_ok());
         let desired = &desired;
+        let known = self.resolvers.take().filter(|_| !repair);
+        self.resolvers =
+            desired.has_managed_networks.then(|| known.unwrap_or_else(Resolvers::read));
         let mut failures = Failures::default();
         for uid in self.existing() {
             if desired.networks.iter().all(|network| network.uid != uid)
@@ -163,13 +227,17 @@ impl State {
         }
         // No uplink may exist before the node is protected from it.
         let protected = self.host.apply_rules(desired, repair);
+        let outbound = protected
+            .clone()
+            .and_then(|()| self.outbound.apply(desired, self.resolvers.as_ref(), repair));
         for network in &desired.networks {
             let result = Self::require(&protected).and_then(|()| self.ensure(network, repair));
             if let Err(error) = result {
                 failures.networks.insert(network.uid, error);
             }
         }
-        failures.host = protected.and_then(|()| self.host.apply_addresses(desired, repair)).err();
+        failures.host =
+            protected.and_then(|()| self.host.apply_addresses(desired, repair)).and(outbound).err();
         failures
     }
 
@@ -211,10 +279,10 @@ impl State {
         let files = self.files(network.uid);
         let holder = match holder {
             Some(holder) if holder.is_alive() => holder,
-            lost => Holder::adopt_or_start(&files.dir, lost, files.pid())?,
+            lost => Holder::adopt_or_start(&files.dir, lost, files.process().pid())?,
         };
         let applied = applied.flatten().filter(|_| !repair);
-        let result = configure(&holder, &files, network, applied.as_ref());
+        let result = self.configure(&holder, network, applied.as_ref());
         let applied = result.is_ok().then(|| network.clone());
         self.instances.insert(network.uid, Instance { holder, applied });
         result
@@ -238,39 +306,42 @@ impl State {
         }
         fs::remove_dir_all(&files.dir).map_err(|error| io_failed(&files.dir, &error))
     }
-}
 
-/// Applies the parts of a network that differ from `applied`. The rules come first, so that no link
-/// forwards without them.
-fn configure(
-    holder: &Holder,
-    files: &dnsmasq::Files,
-    network: &NetworkConfig,
-    applied: Option<&NetworkConfig>,
-) -> Result<()> {
-    if applied == Some(network) {
-        return Ok(());
-    }
-    let namespace = &holder.namespace;
-    if network.filtered {
-        if applied.is_none() {
-            enable_bridge_conntrack(namespace)?;
+    /// Applies the parts of a network that differ from `applied`. The rules come first, so that no link
+    /// forwards without them.
+    fn configure(
+        &self,
+        holder: &Holder,
+        network: &NetworkConfig,
+        applied: Option<&NetworkConfig>,
+    ) -> Result<()> {
+        if applied == Some(network) {
+            return Ok(());
         }
-        apply_rules(namespace, network, applied)?;
-    }
-    match &network.uplink {
-        Uplink::Bridge { bridge, vlan, .. } => bridged::ensure(holder, network.uid, bridge, *vlan),
-        Uplink::Overlay(config) => {
-            let applied = applied.filter(|applied| applied.overlay() == Some(config));
+        let namespace = &holder.namespace;
+        if network.filtered {
             if applied.is_none() {
-                overlay::ensure_links(holder, network.uid, config)?;
+                br_netfilter::enable(namespace, &self.public_dir.with_extension("br_netfilter"))?;
             }
-            let entries = overlay::Entries::of(network, config);
-            let before = applied.and_then(|it| Some(overlay::Entries::of(it, it.overlay()?)));
-            if before.as_ref() != Some(&entries) {
-                entries.apply(namespace)?;
+            apply_rules(namespace, network, applied)?;
+        }
+        match &network.uplink {
+            Uplink::Bridge { bridge, vlan, .. } => {
+                bridged::ensure(holder, network.uid, bridge, *vlan)
             }
-            files.ensure(namespace, network, config)
+            Uplink::Overlay(config) => {
+                let applied = applied.filter(|applied| applied.overlay() == Some(config));
+                if applied.is_none() {
+                    overlay::ensure_links(holder, network.uid, config)?;
+                }
+                let entries = overlay::Entries::of(network, config);
+                let before = applied.and_then(|it| Some(overlay::Entries::of(it, it.overlay()?)));
+                if before.as_ref() != Some(&entries) {
+                    entries.apply(namespace)?;
+                }
+                let resolvers = self.resolvers.clone().unwrap_or_else(Resolvers::read);
+                self.files(network.uid).ensure(namespace, network, config, &resolvers)
+            }
         }
     }
 }
@@ -292,27 +363,26 @@ fn apply_rules(
     load(tables.iter().map(Table::replace).collect())
 }
 
-/// Passes bridged packets through connection tracking, in this namespace only.
-fn enable_bridge_conntrack(namespace: &Namespace) -> Result<()> {
-    let settings = [
-        ("bridge/bridge-nf-call-iptables", "1"),
-        ("bridge/bridge-nf-call-ip6tables", "1"),
-        // A node sees only part of a connection whose guest migrates.
-        ("netfilter/nf_conntrack_tcp_be_liberal", "1"),
-    ];
-    if namespace.sysctl(&settings).is_ok() {
-        return Ok(());
-    }
-    Namespace::HOST.run("modprobe", &["-a", "br_netfilter", "nf_conntrack"], "")?;
-    namespace.sysctl(&settings)
-}
-
 fn link_names(namespace: &Namespace) -> Result<Vec<String>> {
     let links = namespace.list("ip", &["link", "show"])?;
     Ok(links.iter().filter_map(|link| link["ifname"].as_str()).map(str::to_owned).collect())
 }
 
-fn io_failed(path: &Path, error: &std::io::Error) -> Error {
+/// Replaces a world-readable file if its content differs, and returns whether it did.
+pub(crate) fn update_file(path: &Path, content: &[String]) -> Result<bool> {
+    let text = content.join("\n") + "\n";
+    if fs::read_to_string(path).is_ok_and(|current| current == text) {
+        return Ok(false);
+    }
+    let staged = path.with_extension("new");
+    fs::write(&staged, text)
+        .and_then(|()| fs::set_permissions(&staged, fs::Permissions::from_mode(0o644)))
+        .and_then(|()| fs::rename(&staged, path))
+        .map_err(|error| io_failed(path, &error))?;
+    Ok(true)
+}
+
+pub(crate) fn io_failed(path: &Path, error: &std::io::Error) -> Error {
     Error::unavailable(format!("cannot write {}: {error}", path.display()))
 }
 

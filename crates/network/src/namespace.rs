@@ -41,6 +41,18 @@ impl Namespace {
         File::open(path).map(|file| Self(Some(file)))
     }
 
+    /// Creates an empty namespace, which exists while this value does.
+    pub(crate) fn create() -> io::Result<Self> {
+        let create = || {
+            // SAFETY: the call takes only flags, and this flag affects only the calling thread.
+            if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {
+                return Err(io::Error::last_os_error());
+            }
+            Self::open(Path::new("/proc/thread-self/ns/net"))
+        };
+        std::thread::spawn(create).join().unwrap_or_else(|_| Err(thread_panicked()))
+    }
+
     pub(crate) fn descriptor(&self) -> Option<RawFd> {
         self.0.as_ref().map(AsRawFd::as_raw_fd)
     }
@@ -49,7 +61,7 @@ impl Namespace {
     pub fn enter<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         let Some(fd) = self.descriptor() else { return work() };
         std::thread::scope(|scope| scope.spawn(move || join(fd).and_then(|()| work())).join())
-            .unwrap_or_else(|_| Err(io::Error::other("the namespace thread panicked")))
+            .unwrap_or_else(|_| Err(thread_panicked()))
     }
 
     /// A command that runs a system program in the namespace. The namespace must stay open until
@@ -115,6 +127,10 @@ impl Namespace {
         };
         self.enter(write_all).map_err(|error| Error::unavailable(format!("cannot set {error}")))
     }
+}
+
+fn thread_panicked() -> io::Error {
+    io::Error::other("the namespace thread panicked")
 }
 
 /// Moves the calling thread into a network namespace.

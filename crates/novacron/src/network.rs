@@ -4,21 +4,29 @@ use anyhow::{Context, Result};
 use novacron_cluster::{clock, identity};
 use novacron_driver_qemu::doctor::{Finding, Verdict};
 use novacron_model::network::{Cidr, NetworkKind, NetworkSpec};
-use novacron_network::firewalls;
-use novacron_network::linux::{GuestUser, LinuxNetworks};
+use novacron_network::firewall::{self, Firewall};
+use novacron_network::linux::{GuestUser, HostOptions, LinuxNetworks, host_networks};
 use novacron_store::Store;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
 use crate::data_dir::DataDir;
 
-#[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Settings {
     /// Guests of organizations may reach the node's loopback addresses through `user` networks.
     pub allow_loopback: bool,
     /// The subnet of the managed network that a new installation gets as its default.
     pub default_subnet: Option<Cidr>,
+    /// Add the rules that NovaCron needs to ufw and firewalld.
+    pub manage_firewall: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { allow_loopback: false, default_subnet: None, manage_firewall: true }
+    }
 }
 
 impl Settings {
@@ -46,7 +54,12 @@ pub fn driver(
                 .to_owned(),
         );
     }
-    LinuxNetworks::new(data.path(), guest_user, block_loopback && can_filter)
+    let options = HostOptions {
+        guest_user,
+        block_loopback: block_loopback && can_filter,
+        manage_firewall: config.network.manage_firewall,
+    };
+    LinuxNetworks::new(data.path(), options)
 }
 
 /// Gives a new installation its managed default network, if the settings name a subnet and this
@@ -64,14 +77,32 @@ pub async fn create_default(settings: &Settings, store: &dyn Store) -> Result<()
 }
 
 /// Whether managed networks work on this host, and which other firewalls are in their way.
-pub fn findings() -> Vec<Finding> {
+pub fn findings(config: &Config) -> Vec<Finding> {
+    let ok = |check, sentence, todo| Finding { check, verdict: Verdict::Ok, sentence, todo };
     let warning = |check, sentence, todo| Finding { check, verdict: Verdict::Warn, sentence, todo };
-    if let Err(error) = LinuxNetworks::check_requirements() {
-        return vec![warning("networks", error.message, error.hint)];
+    let mut findings = Vec::new();
+    let port = config.cluster.listen.port();
+    for closed in Firewall::active().into_iter().filter(|firewall| !firewall.names_port(port)) {
+        let sentence =
+            format!("{} is active; before other nodes join, open the cluster port", closed.name());
+        findings.push(ok("firewall", sentence, Some(closed.open_port_command(port))));
     }
-    let sentence = "managed networks are available".to_owned();
-    let available = Finding { check: "networks", verdict: Verdict::Ok, sentence, todo: None };
-    let obstacles = firewalls::find().into_iter();
-    let obstacles = obstacles.map(|found| warning("firewall", found.problem, Some(found.advice)));
-    std::iter::once(available).chain(obstacles).collect()
+    if let Err(error) = LinuxNetworks::check_requirements() {
+        findings.push(warning("networks", error.message, error.hint));
+        return findings;
+    }
+    let obstacles = firewall::find_obstacles(config.network.manage_firewall).into_iter();
+    findings.extend(obstacles.map(|found| warning("firewall", found.problem, Some(found.advice))));
+    let overlap = config.network.default_subnet.and_then(|subnet| {
+        let other = host_networks().into_iter().find(|other| other.overlaps(subnet))?;
+        Some(format!("default_subnet {subnet} overlaps this host's network {other}"))
+    });
+    findings.push(match overlap {
+        Some(sentence) => {
+            let todo = "give VMs that must reach its hosts a network with another subnet";
+            warning("networks", sentence, Some(todo.to_owned()))
+        }
+        None => ok("networks", "managed networks are available".to_owned(), None),
+    });
+    findings
 }

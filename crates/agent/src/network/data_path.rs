@@ -1,7 +1,7 @@
 //! Keeps the node's data path current, and holds back a guest until its rules are in effect.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use novacron_driver::Machine;
@@ -29,6 +29,12 @@ struct Applied {
     revision: Option<Revision>,
     failures: Failures,
     resolved: Resolved,
+    peers: BTreeSet<Ipv4Addr>,
+}
+
+/// The underlay addresses of the other nodes, as they were last applied.
+pub(super) async fn peers(node: &Node) -> BTreeSet<Ipv4Addr> {
+    node.data_path.0.lock().await.peers.clone()
 }
 
 /// Applies the current state, and returns the parts that failed. See `NetworkDriver::apply` for
@@ -40,7 +46,11 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
         return Failures::default();
     }
     resolve_members(&state, &mut applied.resolved, repair).await;
-    let wanted = desired::of_node(&state, &node.config.node, &applied.resolved);
+    let mut wanted = desired::of_node(&state, &node.config.node, &applied.resolved);
+    wanted.has_user_mode_guests = wanted.has_managed_networks
+        && node.config.network.guests_are_root()
+        && desired::has_user_mode_guests(&state, &node.config.node);
+    applied.peers.clone_from(&wanted.peers);
     // A failure outlasts the need for its network until the next repair. Otherwise two nodes that
     // both fail would hand the gateway back and forth without a pause.
     let mut earlier = std::mem::take(&mut applied.failures.networks);
@@ -79,8 +89,12 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
     let needed: Vec<(u32, Uuid)> =
         indexed.filter_map(|(index, nic)| Some((index, nic.namespace?))).collect();
     let has_user_nic = machine.nics.iter().any(|it| it.namespace.is_none() && it.bridge.is_none());
-    let could_forge_vxlan = has_user_nic && desired::has_vxlan_peers(&node.store.snapshot());
-    if needed.is_empty() && !could_forge_vxlan && !desired::is_confined(vm) {
+    let state = node.store.snapshot();
+    // It could forge VXLAN packets, or as root connect to the ports of managed networks.
+    let could_intrude = has_user_nic
+        && (desired::has_vxlan_peers(&state)
+            || (node.config.network.guests_are_root() && desired::has_managed_networks(&state)));
+    if needed.is_empty() && !could_intrude && !desired::is_confined(vm) {
         return Ok(());
     }
     if !needed.is_empty() {

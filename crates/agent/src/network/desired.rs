@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use novacron_model::compute::vm::{Run, VmState};
+use novacron_model::compute::vm::{Nic, Run, VmState};
 use novacron_model::network::routing::{SEGMENT, UNDERLAY, UnderlayNode};
-use novacron_model::network::{self, ATTACHED_INDEX, addressing};
+use novacron_model::network::{self, ATTACHED_INDEX, NetworkKind, addressing};
 use novacron_model::tenancy::{organization, project};
 use novacron_model::{
     FloatingIp, Kind, Name, Network, Object, Port, Result, SecurityGroup, Vm, key,
@@ -33,9 +33,50 @@ pub(super) fn has_vxlan_peers(state: &Snapshot) -> bool {
     numbers.any(|record| underlay(state, &Key::new(record.key.object_key())).len() != 1)
 }
 
+/// Whether the cluster has a managed network. A worker may see only its number.
+pub(super) fn has_managed_networks(state: &Snapshot) -> bool {
+    let prefix = key::prefix::<Network>(None);
+    state.scan(&prefix, &prefix).any(|record| record.key.section() == Some(SEGMENT))
+}
+
+/// Whether a guest with a user-mode NIC may run on the node. A running guest keeps such a NIC after
+/// its spec has changed.
+pub(super) fn has_user_mode_guests(state: &Snapshot, node: &Name) -> bool {
+    assigned_vms(state, node).any(|vm_key| {
+        let Ok(Some(vm)) = object::by_key::<Vm>(state, vm_key.as_str()) else { return true };
+        let is_user_mode = |nic: &Nic| {
+            let found =
+                nic.network.as_ref().zip(project_of(&vm_key).ok()).and_then(|(name, project)| {
+                    object::get::<Network>(state, Some(project), name.as_str()).ok().flatten()
+                });
+            found.is_none_or(|network| network.spec.kind == NetworkKind::User)
+        };
+        let running = vm.status.runtime.iter().flat_map(|runtime| &runtime.hardware);
+        let mut nics =
+            vm.spec.nics.iter().flatten().chain(running.flat_map(|hardware| &hardware.nics));
+        !vm.spec.driver.is_container()
+            && (vm.spec.run != Run::Stopped || has_process(&vm))
+            && nics.any(is_user_mode)
+    })
+}
+
+fn assigned_vms(state: &Snapshot, node: &Name) -> impl Iterator<Item = Key> {
+    let assigned = state.indexed(key::NODE_INDEX, node.as_str(), "");
+    assigned.into_iter().filter(|key| key.as_str().split('/').next() == Some(Vm::KIND))
+}
+
+fn has_process(vm: &Object<Vm>) -> bool {
+    let runtime = vm.status.runtime.as_ref();
+    runtime.is_some_and(|runtime| !matches!(runtime.state, VmState::Stopped | VmState::Failed))
+}
+
+/// Leaves out [`NodeNetworks::has_user_mode_guests`], which reads every VM of the node.
 pub(super) fn of_node(state: &Snapshot, node: &Name, resolved: &Resolved) -> NodeNetworks {
-    let mut desired =
-        NodeNetworks { has_vxlan_peers: has_vxlan_peers(state), ..NodeNetworks::default() };
+    let mut desired = NodeNetworks {
+        has_managed_networks: has_managed_networks(state),
+        has_vxlan_peers: has_vxlan_peers(state),
+        ..NodeNetworks::default()
+    };
     for network_key in super::object_keys(state) {
         let builder = Builder { state, node, resolved, network_key: &network_key };
         if let Err(error) = builder.add(&mut desired) {
@@ -46,13 +87,11 @@ pub(super) fn of_node(state: &Snapshot, node: &Name, resolved: &Resolved) -> Nod
         let holder = floating.status.holder.filter(|holder| holder.node.as_ref() == Some(node));
         desired.held.extend(floating.spec.address.zip(holder.map(|holder| holder.ports)));
     }
-    let assigned = state.indexed(key::NODE_INDEX, node.as_str(), "");
-    for vm_key in assigned.iter().filter(|it| it.as_str().split('/').next() == Some(Vm::KIND)) {
+    for vm_key in assigned_vms(state, node) {
         let Ok(Some(head)) = object::get_spec::<Vm>(state, vm_key.as_str()) else { continue };
         let may_run = || {
             let vm = object::by_key::<Vm>(state, vm_key.as_str()).ok().flatten();
-            let runtime = vm.and_then(|vm| vm.status.runtime);
-            runtime.is_some_and(|it| !matches!(it.state, VmState::Stopped | VmState::Failed))
+            vm.is_some_and(|vm| has_process(&vm))
         };
         if is_confined(&head) && (head.spec.run != Run::Stopped || may_run()) {
             desired.confined.insert(head.meta.uid);
@@ -80,6 +119,11 @@ impl Builder<'_> {
         let (state, node) = (self.state, self.node);
         let found = object::by_key::<Network>(state, self.network_key.as_str())?;
         let Some(network) = found.filter(|it| it.spec.has_ports()) else { return Ok(()) };
+        let members = underlay(state, self.network_key);
+        if network.status.segment.is_some() {
+            let others = members.iter().filter(|member| member.node != *node);
+            desired.peers.extend(others.filter_map(|member| self.resolved.get(&member.address)));
+        }
         let uid = network.meta.uid.to_string();
         let ports = object::indexed::<Port>(state, ATTACHED_INDEX, &uid);
         let gateway = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
@@ -88,7 +132,6 @@ impl Builder<'_> {
         if !has_port && gateway != Some(node) && state.indexed(&index, &value, "").is_empty() {
             return Ok(());
         }
-        let members = underlay(state, self.network_key);
         let addresses: BTreeMap<&Name, Ipv4Addr> = members
             .iter()
             .filter_map(|member| Some((&member.node, *self.resolved.get(&member.address)?)))
@@ -154,7 +197,7 @@ impl Builder<'_> {
             number: network.status.segment?.number,
             subnet: network.spec.subnet?,
             subnet6: network.spec.subnet6,
-            mtu: network.spec.mtu.unwrap_or(network::DEFAULT_MTU),
+            mtu: network.status.effective_mtu(&network.spec),
             node: address_of(self.node).unwrap_or_else(|| addressing::node_address(0)),
             gateway: gateway.filter(|gateway| *gateway != self.node).and_then(address_of),
             peers: peers.collect(),

@@ -9,7 +9,7 @@ use crate::client::segment;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::table::one_line;
-use crate::verbs::RenamableCommand;
+use crate::verbs::{RenamableCommand, StandardCommand};
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum NetworkCommand {
@@ -36,7 +36,22 @@ pub struct CheckArgs {
 impl NetworkCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<()> {
         match self {
-            Self::Standard(command) => command.run(session).await,
+            Self::Standard(command) => {
+                let created = match &*command {
+                    RenamableCommand::Standard(standard) => match &**standard {
+                        StandardCommand::Create { name, wait, .. } if !wait.no_wait => {
+                            Some(name.clone())
+                        }
+                        _ => None,
+                    },
+                    RenamableCommand::Rename(_) => None,
+                };
+                command.run(session).await?;
+                if let Some(name) = created {
+                    super::print_findings(session, &name).await;
+                }
+                Ok(())
+            }
             Self::Check(args) => check(session, &args).await,
         }
     }

@@ -1,6 +1,6 @@
 //! Hooks of networks, ports, security groups, floating IPs and address pools.
 
-use novacron_model::network::routing::{GATEWAY, SEGMENT, UNDERLAY};
+use novacron_model::network::routing::{GATEWAY, MTU, SEGMENT, UNDERLAY};
 use novacron_model::network::{ATTACHED_INDEX, NODES, NetworkKind};
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
 use novacron_model::{AddressPool, FloatingIp, Kind, Network, Port, SecurityGroup, key};
@@ -90,7 +90,7 @@ fn is_bridge(records: &[&Record]) -> bool {
 }
 
 fn add_routing(state: &Snapshot, view: &mut NodeView, network_key: &str) {
-    for section in [SEGMENT, GATEWAY, UNDERLAY] {
+    for section in [SEGMENT, GATEWAY, UNDERLAY, MTU] {
         view.add_record(state, &key::section(network_key, section));
     }
 }

@@ -1,10 +1,11 @@
-//! The planner of managed networks: lists the overlay's nodes and chooses the gateway.
+//! The planner of managed networks: lists the overlay's nodes, derives the MTU and chooses the
+//! gateway.
 
 use novacron_model::cluster::node::NodeState;
-use novacron_model::network::routing::{GATEWAY, NetworkGateway, UNDERLAY, UnderlayNode};
-use novacron_model::network::{ATTACHED_INDEX, NetworkKind};
-use novacron_model::{Level, Member, Name, Network, Node, Object, Port, Result, Time};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_model::network::routing::{GATEWAY, MTU, NetworkGateway, UNDERLAY, UnderlayNode};
+use novacron_model::network::{ATTACHED_INDEX, NetworkKind, NetworkState, access_row};
+use novacron_model::{Kind, Level, Member, Name, Network, Node, Object, Port, Result, Time};
+use novacron_store::{Key, Snapshot, Txn, object, version};
 
 use super::{GATEWAY_INDEX, allocate};
 use crate::admission::require_unchanged_record;
@@ -26,6 +27,13 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
     if stored.unwrap_or_default() != underlay {
         object::put_section(&mut txn, state, network_key, UNDERLAY, &underlay, Vec::new())?;
     }
+    let mtu = network.status.derived_mtu(&network.spec);
+    if network.spec.mtu.is_none()
+        && mtu != network.status.effective_mtu(&network.spec)
+        && version::active(state.state()) >= version::NETWORK_INSPECTION
+    {
+        object::put_section(&mut txn, state, network_key, MTU, &mtu, Vec::new())?;
+    }
     let is_used = !allocate::is_free(state, &row(ATTACHED_INDEX, &network.meta.uid));
     let before = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
     let node = if is_used { choose_gateway(state, &network, &members, before) } else { None };
@@ -42,6 +50,27 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
     require_unchanged_record(&mut txn, state, &novacron_model::key::section(network_key, GATEWAY));
     object::put_section(&mut txn, state, network_key, GATEWAY, &NetworkGateway { node }, rows)?;
     Ok(Plan::commit(txn))
+}
+
+/// A worker sees a network only while it uses it, and so cannot withdraw a problem afterwards.
+pub(super) fn hide_stale_problems(state: &Snapshot, network: &mut Object<Network>) {
+    if network.status.state != NetworkState::Degraded {
+        return;
+    }
+    let uid = network.meta.uid;
+    let ports = object::indexed::<Port>(state, ATTACHED_INDEX, &uid.to_string());
+    let has_left = |node: &Name| {
+        let member = object::get::<Member>(state, None, node.as_str()).ok().flatten();
+        let (index, value) = access_row(uid, node.as_str());
+        member.is_some_and(|member| !member.spec.replica)
+            && !ports.iter().any(|port| port.status.binding.nodes().any(|other| other == node))
+            && state.indexed(&index, &value, "").is_empty()
+    };
+    network
+        .status
+        .nodes
+        .retain(|report| !report.ready || report.reason.is_none() || !has_left(&report.node));
+    Network::summarize(&network.meta, &network.spec, &mut network.status);
 }
 
 /// The networks to reconcile after a node has changed: those that it routes for, and those without
@@ -81,7 +110,8 @@ fn choose_gateway(
     }
     let mut candidates: Vec<&Name> = network.status.nodes.iter().map(|it| &it.node).collect();
     candidates.sort_by_cached_key(|node| {
-        (is_worker(node), state.index_keys(GATEWAY_INDEX, node.as_str(), "").count())
+        let is_impaired = network.status.on(node.as_str()).is_some_and(|it| it.reason.is_some());
+        (is_impaired, is_worker(node), state.index_keys(GATEWAY_INDEX, node.as_str(), "").count())
     });
     let chosen = candidates.into_iter().find(|node| is_eligible(node, &[NodeState::Ready]));
     // Without an alternative, a gateway in maintenance or with a stopped daemon still forwards.

@@ -75,7 +75,7 @@ fn port_settings_need_a_filtered_network() {
 fn the_gateway_moves_only_when_its_node_cannot_route() {
     let mut world = world();
     let report = |world: &mut World, node: &str, ready: bool| {
-        let report = NetworkNode { node: Name::new(node).unwrap(), ready, reason: None };
+        let report = NetworkNode { ready, ..NetworkNode::ready(Name::new(node).unwrap()) };
         let network_key = world.key::<Network>("app");
         world.report(&network_key, &format!("nodes/{node}"), &report);
         world.run();
@@ -86,6 +86,23 @@ fn the_gateway_moves_only_when_its_node_cannot_route() {
     assert_eq!(report(&mut world, "b", true).as_deref(), Some("b"));
     assert_eq!(report(&mut world, "a", true).as_deref(), Some("b"));
     assert_eq!(report(&mut world, "b", false).as_deref(), Some("a"));
+}
+
+#[test]
+fn the_smallest_link_sets_the_mtu_once_version_5_is_active() {
+    let mut world = world();
+    let network_key = world.key::<Network>("app");
+    let mut report = |version: u32, node: &str, mtu: u32| {
+        world.activate_version(version);
+        let report =
+            NetworkNode { max_mtu: Some(mtu), ..NetworkNode::ready(Name::new(node).unwrap()) };
+        world.report(&network_key, &format!("nodes/{node}"), &report);
+        world.run();
+        world.get::<Network>("app").status.mtu.unwrap()
+    };
+    assert_eq!(report(4, "a", 1350), 1450);
+    assert_eq!(report(5, "b", 8950), 1350);
+    assert_eq!(report(5, "a", 8950), 1450);
 }
 
 #[test]
@@ -160,7 +177,7 @@ fn an_attached_floating_ip_reports_that_its_gateway_has_the_address() {
     world.create::<AddressPool>("lan", range).unwrap();
     world.create::<Vm>("web", vm(json!({}))).unwrap();
     world.create::<FloatingIp>("web", json!({"vm": "web"})).unwrap();
-    let ready = NetworkNode { node: Name::new("b").unwrap(), ready: true, reason: None };
+    let ready = NetworkNode::ready(Name::new("b").unwrap());
     world.report(&world.key::<Network>("app"), "nodes/b", &ready);
     world.run();
     let reason = |world: &World| {

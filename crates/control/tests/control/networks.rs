@@ -16,7 +16,7 @@ fn refused<T>(result: Result<T, Error>, expect: &Expect) {
 /// Reports whether a node has a network.
 fn report_network(world: &mut World, network: &str, node: &str, ready: bool) {
     let reason = (!ready).then(|| format!("bridge \"br0\" does not exist on node \"{node}\""));
-    let report = NetworkNode { node: Name::new(node).unwrap(), ready, reason };
+    let report = NetworkNode { ready, reason, ..NetworkNode::ready(Name::new(node).unwrap()) };
     let network_key = world.key::<Network>(network);
     world.report(&network_key, &format!("nodes/{node}"), &report);
 }

@@ -22,6 +22,9 @@ pub const RESERVED: [Cidr; 6] = [
     HOST_BLOCK,
 ];
 
+/// The bytes that VXLAN over IPv4 adds to a packet.
+pub const VXLAN_OVERHEAD: u32 = 50;
+
 /// The highest number of a managed network.
 pub const NUMBER_MAX: u16 = 4094;
 

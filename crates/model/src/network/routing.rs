@@ -9,6 +9,8 @@ use crate::name::Name;
 pub const SEGMENT: &str = "segment";
 /// The section with a [`NetworkGateway`].
 pub const GATEWAY: &str = "gateway";
+/// The section with the MTU that the nodes' links allow, unless that is the default.
+pub const MTU: &str = "mtu";
 /// The section with a list of [`UnderlayNode`]. The API does not show it. Writer: the network's
 /// planner.
 pub const UNDERLAY: &str = "underlay";

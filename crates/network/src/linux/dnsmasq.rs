@@ -10,16 +10,54 @@ use novacron_model::Result;
 use rustix::process::Signal;
 
 use super::process::{has_argument, signal};
-use super::{io_failed, lines};
+use super::resolvers::Resolvers;
+use super::{io_failed, lines, update_file};
 use crate::driver::{NetworkConfig, Overlay};
 use crate::namespace::Namespace;
 
-/// The real servers behind systemd-resolved, whose stub is on the node's loopback interface.
-const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
-const CONFIG: &str = "dnsmasq.conf";
-const PID: &str = "dnsmasq.pid";
 /// Every reservation that the running process has had.
 const RESERVED: &str = "reserved";
+
+/// A dnsmasq process, which is identified by the directory of its configuration.
+#[derive(Clone, Copy)]
+pub(super) struct Process<'a> {
+    pub dir: &'a Path,
+}
+
+impl Process<'_> {
+    pub fn config_file(self) -> PathBuf {
+        self.dir.join("dnsmasq.conf")
+    }
+
+    pub fn pid_file(self) -> PathBuf {
+        self.dir.join("dnsmasq.pid")
+    }
+
+    /// Its id, if it runs.
+    pub fn pid(self) -> Option<u32> {
+        let pid = fs::read_to_string(self.pid_file()).ok()?.trim().parse().ok()?;
+        has_argument(pid, &self.config_file()).then_some(pid)
+    }
+
+    pub fn restart(self, namespace: &Namespace) -> Result<()> {
+        self.stop();
+        let config = format!("--conf-file={}", self.config_file().display());
+        namespace.run("dnsmasq", &[&config], "").map(drop)
+    }
+
+    pub fn stop(self) {
+        let Some(pid) = self.pid() else { return };
+        signal(pid, Signal::KILL);
+        // Its sockets stay open until its last thread has exited.
+        let sockets = PathBuf::from(format!("/proc/{pid}/fd"));
+        for _ in 0..1000 {
+            if fs::read_dir(&sockets).into_iter().flatten().next().is_none() {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+    }
+}
 
 /// The files of one network.
 pub(super) struct Files {
@@ -29,10 +67,8 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// The id of the running dnsmasq.
-    pub fn pid(&self) -> Option<u32> {
-        let pid = fs::read_to_string(self.dir.join(PID)).ok()?.trim().parse().ok()?;
-        has_argument(pid, &self.dir.join(CONFIG)).then_some(pid)
+    pub fn process(&self) -> Process<'_> {
+        Process { dir: &self.dir }
     }
 
     /// Starts dnsmasq, or makes it read its changed host lists.
@@ -41,6 +77,7 @@ impl Files {
         namespace: &Namespace,
         network: &NetworkConfig,
         overlay: &Overlay,
+        resolvers: &Resolvers,
     ) -> Result<()> {
         for dir in self.public_dir.parent().into_iter().chain([self.public_dir.as_path()]) {
             let created = fs::create_dir_all(dir);
@@ -55,40 +92,44 @@ impl Files {
             Some(format!("{},{},{}", port.spec.mac, port.spec.ipv4?, port.spec.vm))
         });
         let (names, leases): (Vec<String>, Vec<String>) = (names.collect(), leases.collect());
-        let is_reconfigured = update(&self.dir.join(CONFIG), &self.config(network, overlay))?;
-        let has_new_names = update(&self.public_dir.join("hosts"), &names)?;
-        let has_new_leases = update(&self.public_dir.join("leases"), &leases)?;
+        let config = self.config(network, overlay, resolvers);
+        let is_reconfigured = update_file(&self.process().config_file(), &config)?;
+        let has_new_names = update_file(&self.public_dir.join("hosts"), &names)?;
+        let has_new_leases = update_file(&self.public_dir.join("leases"), &leases)?;
         let past = fs::read_to_string(self.dir.join(RESERVED)).unwrap_or_default();
         let mut reserved: BTreeSet<String> = past.lines().map(str::to_owned).collect();
-        match self.pid() {
+        match self.process().pid() {
             Some(pid) if !is_reconfigured && !is_reassigned(&reserved, &leases) => {
                 if has_new_names || has_new_leases {
                     signal(pid, Signal::HUP);
                 }
             }
             _ => {
-                self.stop();
                 reserved.clear();
-                let config = format!("--conf-file={}", self.dir.join(CONFIG).display());
-                namespace.run("dnsmasq", &[&config], "")?;
+                self.process().restart(namespace)?;
             }
         }
         reserved.extend(leases);
-        update(&self.dir.join(RESERVED), &Vec::from_iter(reserved)).map(drop)
+        update_file(&self.dir.join(RESERVED), &Vec::from_iter(reserved)).map(drop)
     }
 
-    fn config(&self, network: &NetworkConfig, overlay: &Overlay) -> Vec<String> {
+    fn config(
+        &self,
+        network: &NetworkConfig,
+        overlay: &Overlay,
+        resolvers: &Resolvers,
+    ) -> Vec<String> {
         let Overlay { subnet, mtu, .. } = overlay;
         let (name, first) = (&network.name, subnet.address());
-        let (public, pid_file) = (self.public_dir.display(), self.dir.join(PID));
+        let (public, pid_file) = (self.public_dir.display(), self.process().pid_file());
         let netmask = std::net::Ipv4Addr::from_bits(!(subnet.size() - 1));
-        let resolvers = if Path::new(RESOLVED).exists() { RESOLVED } else { "/etc/resolv.conf" };
+        let forwarding = resolvers.forwarding_config(*subnet);
         let mut config = lines(&format!(
             "interface=br0
              except-interface=lo
              no-hosts
              addn-hosts={public}/hosts
-             resolv-file={resolvers}
+             {forwarding}
              domain={name}.internal
              local=/{name}.internal/
              expand-hosts
@@ -115,22 +156,9 @@ impl Files {
         config
     }
 
-    fn stop(&self) {
-        let Some(pid) = self.pid() else { return };
-        signal(pid, Signal::KILL);
-        // Its sockets stay open until its last thread has exited.
-        let sockets = PathBuf::from(format!("/proc/{pid}/fd"));
-        for _ in 0..1000 {
-            if fs::read_dir(&sockets).into_iter().flatten().next().is_none() {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
-    }
-
     /// Stops dnsmasq and removes its public files.
     pub fn remove(&self) {
-        self.stop();
+        self.process().stop();
         // Only managed networks have the directory, and other networks may still use its parent.
         let _ = fs::remove_dir_all(&self.public_dir);
         let _ = self.public_dir.parent().map(fs::remove_dir);
@@ -148,18 +176,4 @@ fn is_reassigned(past: &BTreeSet<String>, leases: &[String]) -> bool {
         past.iter().map(|it| parts(it)).map(|(mac, ip)| (ip, mac)).collect();
     let mut current = leases.iter().map(|lease| parts(lease));
     current.any(|(mac, ip)| owners.get(&ip).is_some_and(|owner| *owner != mac))
-}
-
-/// Replaces a file if its content differs, and returns whether it did.
-fn update(path: &Path, content: &[String]) -> Result<bool> {
-    let text = content.join("\n") + "\n";
-    if fs::read_to_string(path).is_ok_and(|current| current == text) {
-        return Ok(false);
-    }
-    let staged = path.with_extension("new");
-    fs::write(&staged, text)
-        .and_then(|()| fs::set_permissions(&staged, Permissions::from_mode(0o644)))
-        .and_then(|()| fs::rename(&staged, path))
-        .map_err(|error| io_failed(path, &error))?;
-    Ok(true)
 }

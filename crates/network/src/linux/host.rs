@@ -9,11 +9,11 @@ use novacron_model::Result;
 use novacron_model::compute::vm::Protocol;
 
 use super::nftables::{Definition, Table};
-use super::overlay::UPLINK_PREFIX;
 use super::{GuestUser, host_rules, io_failed};
 use crate::arp;
 use crate::driver::{NodeNetworks, Translation};
-use crate::namespace::{Namespace, find_program};
+use crate::firewall::docker;
+use crate::namespace::Namespace;
 
 /// The start of the name of the link that has the floating IPs.
 const ADDRESS_LINK_PREFIX: &str = "ncv";
@@ -51,7 +51,8 @@ impl Host {
     pub fn apply_rules(&mut self, desired: &NodeNetworks, repair: bool) -> Result<()> {
         let users = self.guest_user.filter(|_| self.block_loopback).into_iter();
         let confined = users.flat_map(|user| desired.confined.iter().copied().map(user)).collect();
-        let chains = host_rules::chains(desired, &confined, self.guest_user.is_none());
+        let block_root = self.guest_user.is_none() && desired.has_user_mode_guests;
+        let chains = host_rules::chains(desired, &confined, block_root);
         let is_current = !repair && self.chains.as_ref() == Some(&chains);
         if is_current || (chains.is_empty() && !self.marker.exists()) {
             return Ok(());
@@ -65,11 +66,10 @@ impl Host {
         let table = Table { name: format!("inet novacron_{}", self.tag), objects: chains.clone() };
         Namespace::HOST.run("nft", &["-f", "-"], &table.replace())?;
         self.forget_connections(desired);
-        let routes = desired.networks.iter().any(|network| network.overlay().is_some());
-        if routes {
+        if desired.has_managed_networks {
             Namespace::HOST.sysctl(&[("ipv4/ip_forward", "1")])?;
         }
-        self.open_docker_firewall(routes)?;
+        docker::apply(&format!("novacron_{}", self.tag), desired.has_managed_networks)?;
         if chains.is_empty() {
             fs::remove_file(&self.marker).map_err(|error| io_failed(&self.marker, &error))?;
         }
@@ -136,28 +136,6 @@ impl Host {
                 delete_connections(&selector(added));
             }
         }
-    }
-
-    /// Docker sets the policy of iptables' `FORWARD` chain to drop, which no other table overrides.
-    fn open_docker_firewall(&self, is_needed: bool) -> Result<()> {
-        if find_program("iptables").is_none() {
-            return Ok(());
-        }
-        let iptables = |arguments: &[&str]| Namespace::HOST.run("iptables", arguments, "");
-        let Ok(listed) = iptables(&["-w", "-S", "DOCKER-USER"]) else { return Ok(()) };
-        let (links, comment) = (format!("{UPLINK_PREFIX}+"), format!("novacron_{}", self.tag));
-        for direction in ["-i", "-o"] {
-            let option = format!("{direction} {links}");
-            let exists = listed.lines().any(|it| it.contains(&option) && it.contains(&comment));
-            if exists != is_needed {
-                let verb = if is_needed { "-I" } else { "-D" };
-                let rule = [direction, &links, "-m", "comment", "--comment", &comment];
-                iptables(
-                    &[&["-w", verb, "DOCKER-USER"][..], &rule[..], &["-j", "ACCEPT"][..]].concat(),
-                )?;
-            }
-        }
-        Ok(())
     }
 }
 

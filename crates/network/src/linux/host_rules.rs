@@ -8,7 +8,7 @@ use novacron_model::network::addressing::HOST_BLOCK;
 
 use super::nftables::{Definition, base_chain, set};
 use super::overlay::{HOST_ADDRESS, UPLINK_PREFIX, identifiers};
-use super::{LinuxNetworks, VXLAN_PORT, lines};
+use super::{DNS_RELAY, LinuxNetworks, VXLAN_PORT, lines, probe};
 use crate::driver::{NetworkConfig, NodeNetworks, Translation};
 
 /// The connection mark of a port forward on one of the node's own addresses.
@@ -16,15 +16,14 @@ const FORWARDED: &str = "0x10000000";
 /// The range of the guests' dedicated user ids.
 const GUEST_USERS: &str = "1879048192-2013265919";
 /// Queries of a network's DNS forwarder, which has the first host address of its block.
-const FROM_RESOLVER: &str =
-    "ip saddr & 0.0.255.255 == 0.0.0.1 meta l4proto { tcp, udp } th dport 53";
+const FROM_RESOLVER: &str = "ip saddr & 0.0.255.255 == 0.0.0.1 meta l4proto { tcp, udp }";
 
 /// The chains of the table; none if the node needs no table. `confined` are the user ids that must
-/// not connect to loopback addresses.
+/// not connect to loopback addresses. With `block_root`, root must not connect to guests.
 pub(super) fn chains(
     desired: &NodeNetworks,
     confined: &BTreeSet<u32>,
-    guests_are_root: bool,
+    block_root: bool,
 ) -> Vec<Definition> {
     let overlays = desired.networks.iter().filter_map(NetworkConfig::overlay);
     let ids: Vec<u32> = overlays.flat_map(identifiers).collect();
@@ -69,16 +68,17 @@ pub(super) fn chains(
         ));
     }
     let mut chains = Vec::new();
-    if !ids.is_empty() {
+    if desired.has_managed_networks || !ids.is_empty() {
         input.extend(guest_input());
         // A user-mode network connects from the node, where it would reach every tenant's ports.
-        let guests = set([GUEST_USERS].into_iter().chain(guests_are_root.then_some("0")));
+        let guests = set([GUEST_USERS].into_iter().chain(block_root.then_some("0")));
         let to_ports = format!("ct original ip daddr {HOST_BLOCK} ip daddr != 255.255.255.255");
         output.push(format!("meta skuid {guests} ct state new {to_ports} reject"));
         // The user-mode network of a container runs as root, in a guest's group.
         output.push(format!("meta skgid {GUEST_USERS} ct state new {to_ports} reject"));
         chains.push(base_chain("forwarding", "filter hook forward priority -1", &forward(desired)));
         chains.extend(translation(desired));
+        chains.extend(probe::chains());
     }
     if !input.is_empty() {
         chains.push(base_chain("incoming", "filter hook input priority -1", &input));
@@ -95,11 +95,14 @@ pub(super) fn floating_addresses(desired: &NodeNetworks) -> BTreeSet<std::net::I
 }
 
 fn guest_input() -> Vec<String> {
+    let relay = format!("ip daddr {} th dport {}", DNS_RELAY.ip(), DNS_RELAY.port());
     lines(&format!(
-        "iifname != \"{UPLINK_PREFIX}*\" accept
+        "iifname != \"{UPLINK_PREFIX}*\" meta l4proto {{ tcp, udp }} {relay} drop
+         iifname != \"{UPLINK_PREFIX}*\" accept
          ct state established,related accept
          icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
-         {FROM_RESOLVER} accept
+         {FROM_RESOLVER} th dport 53 accept
+         {FROM_RESOLVER} {relay} accept
          drop"
     ))
 }
@@ -109,11 +112,12 @@ fn forward(desired: &NodeNetworks) -> Vec<String> {
     let mut rules = lines(&format!(
         "iifname != {uplinks} oifname != {uplinks} accept
          iifname {uplinks} udp dport {VXLAN_PORT} drop
+         tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu
          ct state established,related accept
          ct state invalid drop
          oifname {uplinks} ct status dnat accept
          oifname {uplinks} drop
-         {FROM_RESOLVER} accept
+         {FROM_RESOLVER} th dport 53 accept
          ct status dnat drop"
     ));
     if !desired.members.is_empty() {

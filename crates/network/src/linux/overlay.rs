@@ -19,7 +19,7 @@ pub(super) const ROUTER_MAC: &str = "02:6e:63:00:00:01";
 /// The node's address on every uplink.
 pub(super) const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 1);
 /// The start of the names of uplinks on the node.
-pub(super) const UPLINK_PREFIX: &str = "ncu";
+pub(crate) const UPLINK_PREFIX: &str = "ncu";
 /// The connection marks of guests' outbound connections, by the way that they left this router.
 pub(super) const VIA_GATEWAY: &str = "1";
 pub(super) const VIA_UPLINK: &str = "2";
@@ -74,7 +74,7 @@ pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Res
     let block = addressing::host_block(overlay.number, overlay.subnet);
     let router = block.nth_v4(1);
     on_host.extend(lines(&format!(
-        "link set {uplink} alias novacron:{uid} up
+        "link set {uplink} alias novacron:{uid} mtu {mtu} up
          address replace {HOST_ADDRESS}/32 dev {uplink} scope link
          route replace {block} via {router} dev {uplink} onlink src {HOST_ADDRESS}"
     )));
@@ -113,8 +113,8 @@ fn router_commands(overlay: &Overlay, existing: &[Value]) -> Vec<String> {
         "{create}
          link set lo up
          link set br0 {bridge_mac} mtu {mtu} up
-         link set vx0 master br0 up
-         link set rt0 {link_mac} up
+         link set vx0 master br0 mtu {mtu} up
+         link set rt0 {link_mac} mtu {mtu} up
          link set up0 mtu {mtu} up
          address replace {router}/{prefix} dev br0
          address replace {node}/16 dev rt0

@@ -4,6 +4,7 @@ mod balancer;
 pub mod bridges;
 mod defaults;
 pub mod fixture;
+pub mod host;
 pub mod isolation;
 pub mod ports;
 pub mod routing;

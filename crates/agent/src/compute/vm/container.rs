@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use novacron_driver::{Container, ContainerImage, NicAddress, RegistryCredentials};
 use novacron_model::compute::vm::ContainerSpec;
-use novacron_model::network::{DEFAULT_MTU, PORT_VM_INDEX};
+use novacron_model::network::PORT_VM_INDEX;
 use novacron_model::{Error, Image, Network, Object, Port, Result, Vm};
 use novacron_store::{Key, Snapshot, object};
 
@@ -62,11 +62,12 @@ fn addresses(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<BTreeMap<us
     let mut all = BTreeMap::new();
     for port in object::indexed::<Port>(state, PORT_VM_INDEX, &vm.meta.uid.to_string()) {
         let (name, port) = (port.spec.network.clone(), port.spec);
-        let network = object::expect::<Network>(state, Some(project_of(key)?), name.as_str())?.spec;
+        let network = object::expect::<Network>(state, Some(project_of(key)?), name.as_str())?;
         if let (Some(ipv4), Some(subnet), Ok(nic)) =
-            (port.ipv4, network.subnet, usize::try_from(port.nic))
+            (port.ipv4, network.spec.subnet, usize::try_from(port.nic))
         {
-            let (mtu, domain) = (network.mtu.unwrap_or(DEFAULT_MTU), format!("{name}.internal"));
+            let mtu = network.status.effective_mtu(&network.spec);
+            let domain = format!("{name}.internal");
             all.insert(nic, NicAddress { ipv4, subnet, ipv6: port.ipv6, mtu, domain });
         }
     }
