@@ -9,6 +9,8 @@ use novacron_model::compute::vm::cloud_init::GuestAgentSetup;
 
 const INSTALL: &str = include_str!("guest_agent/install.sh");
 const UNBLOCK: &str = include_str!("guest_agent/unblock.sh");
+/// The place of `UNBLOCK` in `INSTALL`.
+const UNBLOCK_MARKER: &str = "# @UNBLOCK@\n";
 /// Base64 has no hyphen, so no part contains the boundary.
 const BOUNDARY: &str = "novacron-vendor-data";
 
@@ -16,8 +18,8 @@ const BOUNDARY: &str = "novacron-vendor-data";
 pub fn vendor_data(config: Option<String>, setup: Option<GuestAgentSetup>) -> Option<String> {
     let script = match setup {
         None | Some(GuestAgentSetup::Skip) => return config,
-        Some(GuestAgentSetup::Install) => INSTALL.to_owned(),
-        Some(GuestAgentSetup::Unrestricted) => [INSTALL, UNBLOCK].concat(),
+        Some(GuestAgentSetup::Install) => INSTALL.replace(UNBLOCK_MARKER, ""),
+        Some(GuestAgentSetup::Unrestricted) => INSTALL.replace(UNBLOCK_MARKER, UNBLOCK),
     };
     let Some(config) = config else { return Some(script) };
     Some(format!(
@@ -60,6 +62,6 @@ mod tests {
         };
         let boundary = format!("--{BOUNDARY}");
         let parts: Vec<_> = both.split(&boundary).skip(1).take(2).map(decode).collect();
-        assert_eq!(parts, [config, INSTALL]);
+        assert_eq!(parts, [config, &INSTALL.replace(UNBLOCK_MARKER, "")]);
     }
 }

@@ -94,6 +94,12 @@ impl Resource for Vm {
         let ports = crate::network::port::of_vm(state, vm.meta.uid);
         let addresses = ports.iter().flat_map(|port| port.spec.addresses());
         vm.status.addresses = addresses.map(|address| address.to_string()).collect();
+        for port in &ports {
+            let Some(host_address) = port.spec.host_address else { continue };
+            vm.status.host_addresses.push(host_address.to_string());
+            let private = port.spec.addresses();
+            vm.status.private_addresses.extend(private.iter().map(ToString::to_string));
+        }
         let remote = vm.status.remote.as_ref().and_then(|remote| remote.vm.as_ref());
         vm.status.addresses.extend(remote.iter().flat_map(|info| &info.addresses).cloned());
     }

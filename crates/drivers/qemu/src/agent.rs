@@ -133,7 +133,7 @@ impl Guest {
         match self.agent("guest-exec", arguments).await {
             Ok(started) => started["pid"].as_u64().ok_or_else(agent_unresponsive),
             Err(QgaError::Refused(text)) => {
-                Err(Error::invalid("argv", format!("the guest cannot run \"{program}\": {text}")))
+                Err(refusal("argv", format!("the guest cannot run \"{program}\": {text}")))
             }
             Err(error) => Err(agent_failed(&error)),
         }
@@ -161,7 +161,7 @@ impl Guest {
             Err(QgaError::Refused(text)) if mode == "r" && is_not_found(&text) => {
                 Err(no_such_file(path))
             }
-            Err(QgaError::Refused(text)) => Err(Error::invalid(
+            Err(QgaError::Refused(text)) => Err(refusal(
                 "path",
                 format!("the guest cannot open \"{}\": {text}", path.display()),
             )),
@@ -258,6 +258,20 @@ impl Guest {
     }
 }
 
+/// The error for a program or file that the agent refuses. It runs as root, so a lack of permission
+/// usually comes from SELinux.
+fn refusal(field: &str, message: String) -> Error {
+    let is_denied = message.contains("Permission denied");
+    let error = Error::invalid(field, message);
+    if !is_denied {
+        return error;
+    }
+    error.hint(
+        "on Fedora and the RHEL family, SELinux confines the agent: run `sudo semanage permissive \
+         -a virt_qemu_ga_t` in the guest, or create the VM with `--guest-agent unrestricted`",
+    )
+}
+
 fn agent_failed(error: &QgaError) -> Error {
     match error {
         QgaError::NoResponse => agent_unresponsive(),
@@ -321,6 +335,13 @@ fn is_not_found(refusal: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_denied_file_points_to_selinux() {
+        let hint = |text: &str| refusal("path", text.to_owned()).hint;
+        assert!(hint("failed to open file: Permission denied").unwrap().contains("Fedora"));
+        assert_eq!(hint("Is a directory"), None);
+    }
 
     #[test]
     fn killed_program_exits_with_128_plus_signal() {

@@ -38,6 +38,7 @@ pub mod container;
 pub mod cpu;
 pub mod device;
 pub mod firmware_state;
+mod guest_agent_setup;
 pub mod hardware;
 pub mod layout;
 pub mod live;
@@ -53,6 +54,7 @@ pub use cloud_init::CloudInit;
 pub use container::{ContainerMount, ContainerSpec};
 pub use cpu::{Cpu, CpuModel, KvmCpu};
 pub use device::{Disk, Nic, PortForward, Protocol};
+pub use guest_agent_setup::{GuestAgentInstallation, GuestAgentInstallationState};
 pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
 pub use layout::Layout;
 pub use live::{LiveChange, StartedChange};
@@ -393,6 +395,13 @@ pub struct VmStatus {
     /// The addresses of its ports. Derived when read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
+    /// Those of `addresses` that are on managed networks, and so do not answer from outside.
+    /// Derived when read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub private_addresses: Vec<String>,
+    /// The addresses at which the VM's node reaches its NICs on managed networks. Derived when read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_addresses: Vec<String>,
     /// Writer: the scheduler.
     #[serde(default)]
     pub placement: Option<Placement>,

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use novacron_driver::Handle;
 use novacron_model::compute::vm::migration::SWITCH;
-use novacron_model::compute::vm::{Cpu, LiveChange, Platform, Runtime, VmState};
+use novacron_model::compute::vm::{CloudInit, Cpu, LiveChange, Platform, Runtime, VmState};
 use novacron_model::task::step;
 use novacron_model::{Error, Name, Object, Result, Vm, key};
-use novacron_store::{CommitError, Precondition, Snapshot, object};
+use novacron_store::{CommitError, Precondition, Snapshot, object, version};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -17,7 +17,7 @@ use super::drain::DrainTimer;
 use super::effect::{self, EffectContext};
 use super::events;
 use super::firmware::Firmware;
-use super::guest_agent::GuestAgentProbe;
+use super::guest_agent::{GuestAgentPoll, GuestAgentProbe};
 use super::machine;
 use super::migration;
 use super::observe::{self, ProcessState};
@@ -216,6 +216,7 @@ impl Actor {
         let guarded = guest.as_ref().is_some_and(|guest| leases.guards(&guest.handle));
         let lease = lease::for_guest(lease_state, vm.spec.ha, guarded);
         self.track_guest(guest.as_ref());
+        self.track_agent_installation(state, vm);
         let key = self.slot.object_key();
         let is_local = self.epoch.is_some();
         let unready = self.unready_disks(state, vm, guest.is_some())?;
@@ -372,6 +373,16 @@ impl Actor {
         }
     }
 
+    fn track_agent_installation(&mut self, state: &Snapshot, vm: &Object<Vm>) {
+        self.probe.watches_installation = self.runtime.agent.is_none()
+            && self.runtime.started.is_some()
+            && vm.spec.cloud_init.as_ref().is_some_and(CloudInit::installs_guest_agent)
+            && version::active(state.state()) >= version::GUEST_AGENT_INSTALLATION;
+        if !self.probe.watches_installation {
+            self.runtime.agent_installation = None;
+        }
+    }
+
     /// Commits a changed runtime status, with the resulting events.
     async fn report(
         &self,
@@ -510,11 +521,13 @@ impl Actor {
             () = node.shutdown.cancelled() => {}
             () = self.slot.wait_for_wakeup() => {}
             () = sleep(time) => {}
-            agent = self.probe.next_response(&node) => {
-                if self.runtime.started.is_some() {
-                    self.runtime.agent = Some(agent);
+            poll = self.probe.next_response(&node) => match poll {
+                _ if self.runtime.started.is_none() => {}
+                GuestAgentPoll::Responded(agent) => self.runtime.agent = Some(agent),
+                GuestAgentPoll::Silent(installation) => {
+                    self.runtime.agent_installation = installation;
                 }
-            }
+            },
         }
     }
 }

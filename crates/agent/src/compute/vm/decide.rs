@@ -118,6 +118,7 @@ pub fn end_run(runtime: &mut Runtime, view: &View<'_>, cause: ExitCause, detail:
     runtime.exit = Some(Exit { cause, time: view.now, generation, detail, refused: None });
     runtime.started = None;
     runtime.agent = None;
+    runtime.agent_installation = None;
     enter(runtime, VmState::Stopping, None, view.now);
 }
 

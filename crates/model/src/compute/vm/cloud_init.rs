@@ -37,6 +37,21 @@ pub struct CloudInit {
     pub guest_agent: Option<GuestAgentSetup>,
 }
 
+impl CloudInit {
+    /// Whether the guest installs qemu-guest-agent if it has none.
+    pub fn installs_guest_agent(&self) -> bool {
+        self.guest_agent.is_some_and(|setup| setup != GuestAgentSetup::Skip)
+    }
+
+    /// Whether anything here can let a user log in to a cloud image, whose passwords are locked.
+    pub fn may_allow_login(&self) -> bool {
+        !self.ssh_keys.is_empty()
+            || self.password.is_some()
+            || self.user_data.is_some()
+            || self.meta_data.is_some()
+    }
+}
+
 /// How the first boot sets up qemu-guest-agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -45,6 +60,7 @@ pub enum GuestAgentSetup {
     Skip,
     /// Install and start the agent if it is missing.
     Install,
-    /// Also lift the distribution's block on commands and file access, as on the RHEL family.
+    /// Also lift the distribution's block on commands and file access, as on Fedora and the RHEL
+    /// family.
     Unrestricted,
 }

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 use super::device::Disk;
 use super::hardware::Hardware;
 use super::live::StartedChange;
-use super::{Placement, VmState};
+use super::{GuestAgentInstallation, Placement, VmState};
 use crate::compute::profile::TuningState;
 use crate::error::Error;
 use crate::task::Action;
@@ -57,6 +57,9 @@ pub struct Runtime {
     pub failure: Option<Failure>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<GuestAgent>,
+    /// Set while the guest is installing its agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent_installation: Option<GuestAgentInstallation>,
     /// The NICs of the running guest, in order.
     #[serde(default)]
     pub nics: Vec<NicState>,

@@ -21,7 +21,8 @@ type Parsed = Result<String, &'static str>;
 const NOT_A_KEY: &str = "is not an SSH public key such as `ssh-ed25519 AAAA… name`";
 const DAMAGED: &str = "has an incomplete or damaged key; copy it again, without line breaks";
 const DAMAGED_BLOCK: &str = "begins a key that is incomplete, damaged or of an unknown type";
-const PRIVATE: &str = "begins a private key; give the public key, which `ssh-keygen -y` prints";
+const PRIVATE: &str =
+    "begins a private key; give the public key, which `ssh-keygen -y -f FILE` prints";
 
 /// Returns every key in the text, or the first line that is neither a key nor a comment.
 pub fn parse(text: &str) -> Result<Vec<String>, KeyError> {
