@@ -149,7 +149,8 @@ async fn read(
     input.warnings.dedup();
     if input.samples.is_empty() {
         let error = Error::new(Code::Invalid, "no samples of this series are stored");
-        return Err(error.hint("a VM has metrics only while it runs; see `novacron metrics query`"));
+        return Err(error
+            .hint("a VM has metrics only while it runs; `novacron top` shows the running ones"));
     }
     Ok(input)
 }

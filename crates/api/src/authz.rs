@@ -132,7 +132,9 @@ pub(crate) fn require_permission(
 fn denied(caller: &Caller, what: &str) -> ApiError {
     audit::denied(caller, what);
     let error = Error::new(Code::Denied, format!("permission denied: this requires {what}"));
-    error.hint("ask an administrator to grant you a role: `novacron role grant`").into()
+    error
+        .hint("ask an administrator to grant you a role: `novacron role grant ROLE --user USER`")
+        .into()
 }
 
 /// The "not found" error for a project or organization.

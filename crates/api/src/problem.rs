@@ -56,7 +56,7 @@ impl ApiError {
     pub fn unauthenticated() -> Self {
         let error = Error::new(Code::Unauthenticated, "sign in or send a valid token").hint(
             "sign in with `novacron login`, print a link with `novacron web`, or create a \
-             token with `novacron token create`",
+             token with `novacron token create NAME`",
         );
         error.into()
     }

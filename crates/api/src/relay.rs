@@ -83,7 +83,7 @@ fn destination(api: &Api, request: &Request) -> ApiResult<Destination> {
                 format!("node \"{}\" is a worker and has no user database", api.config.node);
             let error = Error::new(Code::Denied, message);
             Err(error
-                .hint("set NOVACRON_TOKEN to a token from `novacron token create` on a voter")
+                .hint("set NOVACRON_TOKEN to a token from `novacron token create NAME` on a voter")
                 .into())
         }
         _ => Ok(Destination::Local),

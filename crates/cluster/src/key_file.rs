@@ -29,7 +29,7 @@ impl KeyFile {
             if data.join("store").exists() {
                 return Err(Error::internal(format!(
                     "{shown} is missing, but the existing store needs it to decrypt secrets; \
-                     `novacron state restore` restores both from a backup"
+                     `novacron state restore FILE --replace` restores both from a backup"
                 )));
             }
             let mut key = [0; 32];
@@ -42,7 +42,7 @@ impl KeyFile {
         let Some(ring) = Keyring::from_bytes(&bytes) else {
             return Err(Error::internal(format!(
                 "{shown} is damaged: it must have 32 bytes for each key; \
-                 `novacron state restore` restores it from a backup"
+                 `novacron state restore FILE --replace` restores it from a backup"
             )));
         };
         Ok(Self { ring, data: Mutex::new(data.to_owned()) })

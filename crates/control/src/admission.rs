@@ -397,6 +397,11 @@ pub(crate) fn check_labels_and_annotations(meta: &Meta) -> Result<()> {
     Ok(())
 }
 
+/// The name of the first of the objects that block a request, for a hint.
+pub(crate) fn first_name(keys: &[Key]) -> &str {
+    keys.first().and_then(|key| key.as_str().splitn(3, '/').nth(2)).unwrap_or_default()
+}
+
 /// Formats the objects that block a request: `VM "a", volume "b" and 3 more`.
 pub(crate) fn display_keys(keys: &[Key]) -> String {
     const SHOWN: usize = 5;

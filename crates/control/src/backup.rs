@@ -34,7 +34,7 @@ use uuid::Uuid;
 
 use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, check_not_deleting, display_keys,
-    immutable_field, require_unchanged, require_unchanged_record,
+    first_name, immutable_field, require_unchanged, require_unchanged_record,
 };
 use crate::compute::vm;
 use crate::index::{self, Row, row};
@@ -108,8 +108,10 @@ fn require_no_readers(state: &Snapshot, txn: &mut Txn, backup: &Object<Backup>) 
     let readers = state.indexed(&name, &value, "");
     if !readers.is_empty() {
         let message = format!("backup \"{}\" is used by {}", backup.name(), display_keys(&readers));
-        return Err(Error::conflict(message)
-            .hint("wait until the restore is done, or use `novacron backup detach`"));
+        return Err(Error::conflict(message).hint(format!(
+            "wait until the restore is done, or if it is attached, run `novacron backup detach {}`",
+            first_name(&readers)
+        )));
     }
     txn.preconditions.push(Precondition::NoIndex(name, value));
     Ok(())

@@ -87,7 +87,7 @@ pub(crate) fn find<K: Kind>(
     let Some(found) = object::get::<K>(state, scope, name)? else {
         let kind = key::display_kind(K::KIND);
         return Err(Error::invalid(field, format!("{kind} \"{name}\" does not exist"))
-            .hint(format!("see `novacron {} list`", K::KIND)));
+            .hint(format!("see `novacron {}`", key::list_command(K::KIND))));
     };
     require_unchanged(txn, scope, &found);
     Ok(found)

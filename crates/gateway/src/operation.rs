@@ -75,7 +75,7 @@ fn check_disks_unshared(inventory: &Inventory, id: &str) -> Result<()> {
     let mut own = inventory.vms.get(id).into_iter().flat_map(|vm| &vm.disks);
     let Some(disk) = own.find(|disk| is_shared(&disk.path)) else { return Ok(()) };
     Err(Error::conflict(format!("disk \"{}\" is also attached to another VM", disk.path))
-        .hint("detach it with the hypervisor's tools, or use `novacron hypervisor release`"))
+        .hint("detach it with the hypervisor's tools, or see `novacron hypervisor release --help`"))
 }
 
 /// The name on the hypervisor. It survives a rename, and never matches another tool's snapshot.

@@ -79,7 +79,7 @@ fn processors(domain: &Element, vm: &mut Definition) -> Result<()> {
         let current = vcpu.attribute("current").map(|text| number("vcpu current", text));
         (vm.cpus, vm.max_cpus) = (current.transpose()?.unwrap_or(total), Some(total));
         if vcpu.attribute("cpuset").is_some() {
-            vm.dropped("vcpu cpuset", "CPU pinning; see `novacron set --pinned`");
+            vm.dropped("vcpu cpuset", "CPU pinning; see --pinned in `novacron set --help`");
         }
     }
     let Some(cpu) = domain.child("cpu") else { return Ok(()) };

@@ -64,6 +64,23 @@ pub fn display_kind(kind: &str) -> &str {
     KindId::from_name(kind).map_or(kind, |id| id.descriptor().display_name)
 }
 
+/// The arguments of the command that lists a kind's objects, for hints.
+pub fn list_command(kind: &str) -> String {
+    let noun = match kind {
+        "member" => return "cluster members".to_owned(),
+        "backup-job" => "task",
+        "backup-key" => "backup key",
+        "backup-policy" => "backup policy",
+        "boot-test" => "backup boot-test",
+        "discovered-vm" => "hypervisor",
+        "dr-plan" => "dr",
+        "join-token" => "cluster token",
+        "tiering-policy" => "tiering policy",
+        kind => kind,
+    };
+    format!("{noun} list")
+}
+
 /// Index of objects by label: (`label:KEY`, value).
 pub fn label_index(key: &str) -> String {
     format!("label:{key}")

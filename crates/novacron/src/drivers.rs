@@ -131,7 +131,7 @@ pub async fn update_findings(config: &Config, findings: &mut Vec<Finding>) {
     for (program, package, feature) in programs {
         if !engines.is_empty() && find_program(program).is_none() {
             let sentence = format!("{program} is not installed: containers cannot use {feature}");
-            let todo = Some(format!("apt install {package}"));
+            let todo = Some(format!("sudo apt install {package}"));
             findings.push(Finding { check: "containers", verdict: Verdict::Warn, sentence, todo });
         }
     }

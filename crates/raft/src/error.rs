@@ -2,7 +2,7 @@
 
 use std::io;
 
-const RESTORE: &str = "restore a backup with `novacron state restore`; if there is none, move \
+const RESTORE: &str = "restore a backup with `novacron state restore FILE --replace`; if there is none, move \
                        the data directory away to start empty, and keep it for analysis";
 
 /// Why the store was not opened. Nothing has been changed.

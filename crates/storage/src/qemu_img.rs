@@ -163,7 +163,7 @@ impl QemuImg {
             Some(0) => Ok(Check::Clean),
             Some(3) => Ok(Check::Leaks),
             Some(2) => Err(Error::invalid("spec.source", "the image's tables are damaged")
-                .hint("run `qemu-img check` on the original for details")),
+                .hint("run `qemu-img check FILE` on the original for details")),
             _ => Err(result.failure("check")),
         }
     }
@@ -297,7 +297,7 @@ impl QemuImg {
     fn spawn_error(&self, error: &std::io::Error) -> Error {
         let program = self.program.display();
         Error::unsupported(format!("`{program}` cannot be run: {error}"))
-            .hint("on Debian: apt install qemu-utils")
+            .hint("on Debian: sudo apt install qemu-utils")
     }
 }
 

@@ -100,7 +100,7 @@ fn reread(state: &Snapshot, key: &Key, requested: &Object<Volume>) -> Result<Obj
 fn check_ready(volume: &Object<Volume>) -> Result<()> {
     if volume.status.is_archived() {
         return Err(Error::conflict(format!("volume \"{}\" is archived", volume.name()))
-            .hint("recall it with `novacron volume recall`"));
+            .hint(format!("recall it with `novacron volume recall {}`", volume.name())));
     }
     if volume.status.unfinished_restore().is_some() {
         return Err(Error::conflict(format!("volume \"{}\" is being restored", volume.name())));

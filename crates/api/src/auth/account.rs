@@ -26,8 +26,9 @@ fn caller_account(api: &Api, caller: &Caller) -> ApiResult<Account> {
         None => None,
     };
     Ok(account.ok_or_else(|| {
-        Error::conflict(format!("{} has no user account", caller.actor))
-            .hint("you were authenticated by the host; create a user with `novacron user create`")
+        Error::conflict(format!("{} has no user account", caller.actor)).hint(
+            "you were authenticated by the host; create a user with `novacron user create USER`",
+        )
     })?)
 }
 

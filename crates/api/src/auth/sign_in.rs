@@ -195,7 +195,9 @@ async fn record_failure(
         return api_error;
     }
     let error = Error::new(Code::Unauthenticated, "incorrect user name or password");
-    error.hint("an administrator can reset the password: `novacron user reset-password`").into()
+    error
+        .hint("an administrator can reset the password: `novacron user reset-password USER`")
+        .into()
 }
 
 fn too_many(until: Time, now: Time) -> ApiError {

@@ -13,7 +13,9 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
         .json_response(200, "The system.", "System")
         .at(paths, "get", "/v1/system");
     system("back_up_state", "Downloads a backup of the cluster state, including the data key.")
-        .describe("One checksummed, versioned file for `novacron state restore`. Keep it safe.")
+        .describe(
+            "One checksummed, versioned file for `novacron state restore FILE`. Keep it safe.",
+        )
         .response(200, "The backup.", &[("application/octet-stream", Value::Null)])
         .problems(&[501])
         .at(paths, "get", "/v1/system/backup");

@@ -107,7 +107,7 @@ fn resolve_keys(
     }
     if spec.keys.is_empty() {
         return Err(Error::conflict(format!("project \"{}\" has no backup key", project.name))
-            .hint("create a backup, or import a key with `novacron backup key import`"));
+            .hint("create a backup, or import a key with `novacron backup key import FILE`"));
     }
     spec.keys.sort();
     spec.keys.dedup();

@@ -177,7 +177,7 @@ fn set_role(
 impl Resource for Member {
     fn create(_request: &mut Request<'_>, _draft: Draft<Self>) -> Result<Admitted> {
         Err(Error::unsupported("members cannot be created directly")
-            .hint("run `novacron cluster token create`, then `novacron server --join`"))
+            .hint("run `novacron cluster token create`, then `novacron cluster join TOKEN` on the new host"))
     }
 
     fn update(
@@ -252,5 +252,5 @@ fn check_other_voters(state: &Snapshot, member: &Object<Member>, field: &str) ->
     let message = format!("\"{}\" is the only member that can vote", member.name());
     Err(Error::conflict(message)
         .at(field)
-        .hint("join another node, or promote a worker with `novacron cluster promote`"))
+        .hint("join another node, or promote a worker with `novacron cluster promote NODE`"))
 }

@@ -7,7 +7,7 @@ use novacron_store::version::HOST_DEVICES;
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use super::capacity::devices;
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, display_keys};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, display_keys, first_name};
 use crate::index::{self, row};
 use crate::kind::{Controlled, Hooks, QuotaUsage, Since};
 
@@ -57,7 +57,7 @@ impl Resource for DeviceClass {
         if !users.is_empty() {
             let (name, list) = (old.name(), display_keys(&users));
             return Err(Error::conflict(format!("device class \"{name}\" is used by {list}"))
-                .hint("remove their devices first, with `novacron set VM --no-devices`"));
+                .hint(format!("remove their devices first, as with `novacron set {} --no-devices` in the VM's project", first_name(&users))));
         }
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;

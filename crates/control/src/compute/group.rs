@@ -14,7 +14,7 @@ use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{
-    Admitted, DeleteOptions, ProjectRef, Request, Resource, display_keys, project_row,
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, display_keys, first_name, project_row,
     require_unchanged, require_unchanged_record,
 };
 use crate::compute::vm::PLACEMENT;
@@ -190,9 +190,10 @@ impl Resource for Group {
         let users = request.state.indexed(index::GROUP, &old.meta.uid.to_string(), "");
         if !users.is_empty() {
             let message = format!("group \"{}\" has {}", old.name(), display_keys(&users));
-            return Err(
-                Error::conflict(message).hint("remove them first: `novacron set VM --no-group`")
-            );
+            return Err(Error::conflict(message).hint(format!(
+                "remove them first, as with `novacron set {} --no-group`",
+                first_name(&users)
+            )));
         }
         let (key, value) = row(index::GROUP, &old.meta.uid);
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));

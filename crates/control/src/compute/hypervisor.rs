@@ -20,8 +20,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use crate::admission::{
-    Admitted, DeleteOptions, Request, Resource, display_keys, immutable_field, require_unchanged,
-    require_unchanged_record,
+    Admitted, DeleteOptions, Request, Resource, display_keys, first_name, immutable_field,
+    require_unchanged, require_unchanged_record,
 };
 use crate::cluster::data_key::key_holders;
 use crate::cluster::health::HEALTH;
@@ -84,7 +84,7 @@ impl Resource for Hypervisor {
         if !managed.is_empty() {
             let message = format!("hypervisor \"{name}\" still runs {}", display_keys(&managed));
             return Err(Error::conflict(message)
-                .hint("delete them, or keep them there with `novacron hypervisor release`"));
+                .hint(format!("delete them, or keep them there, as with `novacron hypervisor release {name} {}` in the VM's project", first_name(&managed))));
         }
         let unused = Precondition::NoIndex(VMS_INDEX.to_owned(), name.to_owned());
         let mut txn = Txn::new().require(unused);
@@ -173,7 +173,7 @@ fn check_trust(spec: &mut HypervisorSpec) -> Result<()> {
         if fingerprint.len() != 64 || !fingerprint.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             let message = "the fingerprint must be a SHA-256 hash: 64 hexadecimal digits";
             return Err(Error::invalid("spec.fingerprint", message)
-                .hint("`openssl x509 -noout -fingerprint -sha256` prints it"));
+                .hint("`openssl x509 -noout -fingerprint -sha256 -in FILE` prints it"));
         }
     }
     let is_pem = |ca: &str| {

@@ -77,7 +77,7 @@ pub(crate) fn plan(
                 }
                 Ok(_) => switch,
                 Err(CommitError::Precondition { .. }) => {
-                    undo(state, vm_key, &project, migration, group_conflict(&migration.to))?
+                    undo(state, vm_key, &project, migration, group_conflict(vm_key, &migration.to))?
                 }
                 Err(reason) => undo(state, vm_key, &project, migration, commit_error(&reason))?,
             }
@@ -91,11 +91,12 @@ pub(crate) fn plan(
 
 /// The error for a group conflict at switchover. A migration reserves CPU and memory but no place
 /// in a group, so that failover never has to wait for it.
-fn group_conflict(to: &Name) -> Error {
+fn group_conflict(vm_key: &str, to: &Name) -> Error {
+    let vm = vm_key.rsplit('/').next().unwrap_or_default();
     Error::conflict(format!(
         "another VM of its anti-affinity group was placed on node \"{to}\" or in its zone first"
     ))
-    .hint("`novacron explain` shows where it can go now")
+    .hint(format!("`novacron explain {vm}` shows where it can go now"))
 }
 
 fn undo(

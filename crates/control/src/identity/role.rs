@@ -46,7 +46,7 @@ impl Resource for Role {
         if granted > 0 {
             let message = format!("role \"{}\" is granted {granted} times", old.name());
             return Err(Error::conflict(message)
-                .hint("see `novacron grant list` and `provider show`, then use `role revoke`"));
+                .hint("revoke it first; `novacron grant list` shows its grants, and single sign-on providers may map groups to it"));
         }
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;

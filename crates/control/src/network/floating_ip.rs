@@ -184,8 +184,9 @@ fn claim_address(
         None => object::list(state, None),
     };
     if pools.is_empty() {
-        return Err(Error::conflict("there is no address pool for floating IPs")
-            .hint("an administrator creates one with `novacron address-pool create`"));
+        return Err(Error::conflict("there is no address pool for floating IPs").hint(
+            "an administrator creates one with `novacron address-pool create NAME --range RANGE`",
+        ));
     }
     let requested = spec.address;
     let of_nodes = node_addresses(state);

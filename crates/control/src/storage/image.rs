@@ -30,7 +30,7 @@ impl Resource for Image {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         if matches!(draft.spec.source, ImageSource::Vm(_)) {
             return Err(Error::invalid("spec.source.vm", "only a template copies a VM's disks")
-                .hint("use `novacron template create NAME --from VM`"));
+                .hint("see `novacron template create --help`"));
         }
         let mut txn = Txn::new();
         let (_, task) = import(request, &mut txn, draft)?;

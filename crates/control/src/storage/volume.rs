@@ -57,7 +57,8 @@ impl Resource for Volume {
             new.spec.size = whole_sectors(new.spec.size, "spec")?;
         }
         if old.spec.pool != new.spec.pool {
-            return Err(immutable_field("spec.pool").hint("use `novacron volume move`"));
+            return Err(immutable_field("spec.pool")
+                .hint(format!("run `novacron volume move {} --pool POOL`", old.name())));
         }
         let changed = [
             ("spec.format", old.spec.format != new.spec.format),

@@ -203,9 +203,17 @@ fn resize_verdict(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
     let Some(error) = data.error.as_ref().or(data.grow_error.as_ref()) else {
         return Verdict::Done;
     };
-    let retry_hint = "the resize is retried automatically; check it with `novacron volume show`";
-    let hint =
-        error.hint.iter().map(String::as_str).chain([retry_hint]).collect::<Vec<_>>().join("; ");
+    let retry_hint = format!(
+        "the resize is retried automatically; check it with `novacron volume show {}`",
+        volume.name()
+    );
+    let hint = error
+        .hint
+        .iter()
+        .map(String::as_str)
+        .chain([retry_hint.as_str()])
+        .collect::<Vec<_>>()
+        .join("; ");
     let message = format!("volume \"{}\" was not resized: {}", volume.name(), error.message);
     Verdict::Failed(Error { message, ..error.clone() }.hint(hint))
 }

@@ -397,7 +397,7 @@ fn immutable_fields_are_rejected() {
     check(
         world.set::<Vm>("web", &json!({"disks": []})),
         &expect![[
-            r#"invalid spec.disks: spec.disks cannot be changed; use `novacron volume attach` and `detach`"#
+            r#"invalid spec.disks: spec.disks cannot be changed; use `novacron volume attach VOLUME web` and `novacron volume detach VOLUME web`"#
         ]],
     );
     check(

@@ -363,8 +363,8 @@ fn last_voter_cannot_be_demoted_or_removed() {
         set_role(&mut world, worker, false).unwrap();
     }
     let last = set_role(&mut world, "n1", false);
-    expect![[r#"conflict spec.role: "n1" is the only member that can vote; join another node, or promote a worker with `novacron cluster promote`"#]].assert_eq(&error_text(last));
-    expect![[r#"conflict name: "n1" is the only member that can vote; join another node, or promote a worker with `novacron cluster promote`"#]]
+    expect![[r#"conflict spec.role: "n1" is the only member that can vote; join another node, or promote a worker with `novacron cluster promote NODE`"#]].assert_eq(&error_text(last));
+    expect![[r#"conflict name: "n1" is the only member that can vote; join another node, or promote a worker with `novacron cluster promote NODE`"#]]
         .assert_eq(&error_text(remove(&mut world, "n1", true)));
     set_role(&mut world, "n2", true).unwrap();
     set_role(&mut world, "n1", false).unwrap();

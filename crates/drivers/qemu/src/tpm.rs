@@ -140,8 +140,9 @@ fn has_comma(path: &Path) -> bool {
 
 fn failed(error: &io::Error) -> Error {
     if error.kind() == io::ErrorKind::NotFound {
-        return Error::unsupported("this node has no TPM emulator")
-            .hint("install it on the node (apt install swtpm), or remove the TPM from the VM");
+        return Error::unsupported("this node has no TPM emulator").hint(
+            "install it on the node (sudo apt install swtpm), or remove the TPM from the VM",
+        );
     }
     Error::unavailable(format!("the TPM emulator cannot be started: {error}"))
 }

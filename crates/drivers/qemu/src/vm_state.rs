@@ -66,7 +66,7 @@ impl VmStateDir {
         };
         let Some((code, template)) = found else {
             return Err(Error::unsupported("this node has no UEFI firmware")
-                .hint("install it there (apt install ovmf), or use firmware bios"));
+                .hint("install it there (sudo apt install ovmf), or use firmware bios"));
         };
         let variables = self.path.join(name);
         if !variables.exists() {

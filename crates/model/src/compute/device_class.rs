@@ -91,7 +91,7 @@ impl DeviceClassSpec {
 }
 
 const PATTERN_HINT: &str = "use 10de:2236, 0000:41:00.0, usb:046d:c52b or mdev:nvidia-63; \
-    `novacron node show` lists a node's devices";
+    `novacron node show NODE` lists a node's devices";
 
 /// Also accepts the forms that `lspci -nn` and sysfs print.
 fn canonical(pattern: &str) -> Option<String> {

@@ -152,7 +152,7 @@ fn qcow2_image(file: &File) -> Result<Detected> {
     }
     if header.corrupt {
         return Err(Error::invalid("spec.source", "the image is marked as corrupt")
-            .hint("repair it with `qemu-img check -r all` where it was made"));
+            .hint("repair it with `qemu-img check -r all FILE` where it was made"));
     }
     if header.snapshots > SNAPSHOTS_MAX {
         let message = format!("the image has {} snapshots inside", header.snapshots);

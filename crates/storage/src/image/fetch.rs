@@ -248,7 +248,7 @@ fn client() -> Result<Client> {
         .user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION")));
     client.build().map_err(|error| {
         Error::unavailable(format!("this node cannot fetch anything: {}", cause(&error)))
-            .hint("install the trusted CA certificates (apt install ca-certificates)")
+            .hint("install the trusted CA certificates (sudo apt install ca-certificates)")
     })
 }
 

@@ -96,7 +96,7 @@ fn check_referenced(name: &str, path: &Path) -> Result<()> {
     if name.contains('/') && descriptor::is_vmdk(&head) {
         let message = format!("the disk \"{name}\" has extents in a subdirectory");
         return Err(Error::invalid("spec.source", message)
-            .hint("unpack the package, and run `novacron import` on its .ovf file"));
+            .hint("unpack the package, and run `novacron import FILE` with its .ovf file"));
     }
     Ok(())
 }

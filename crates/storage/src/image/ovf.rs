@@ -71,6 +71,7 @@ impl Ovf {
 
 fn invalid(what: &str) -> Error {
     let message = format!("the OVF descriptor cannot be used: {what}");
-    Error::invalid("spec.source", message)
-        .hint("unpack the OVA with `tar x`, and run `novacron import` on its .ovf file")
+    Error::invalid("spec.source", message).hint(
+        "unpack the OVA with `tar xf FILE`, and run `novacron import FILE` with its .ovf file",
+    )
 }

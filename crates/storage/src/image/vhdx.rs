@@ -197,5 +197,5 @@ fn has_parent() -> Error {
 
 fn damaged_header(what: &str) -> Error {
     Error::invalid("spec.source", format!("the image's VHDX header is damaged: {what}"))
-        .hint("check the file with `qemu-img check -f vhdx` where it was made")
+        .hint("check the file with `qemu-img check -f vhdx FILE` where it was made")
 }

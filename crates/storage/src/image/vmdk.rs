@@ -282,5 +282,5 @@ fn refused(what: &str) -> Error {
 
 fn damaged_header(what: &str) -> Error {
     Error::invalid("spec.source", format!("the image's VMDK header is damaged: {what}"))
-        .hint("check the file with `qemu-img check -f vmdk` where it was made")
+        .hint("check the file with `qemu-img check -f vmdk FILE` where it was made")
 }

@@ -228,5 +228,5 @@ fn read_up_to(file: &File, buffer: &mut [u8], at: u64) -> io::Result<usize> {
 
 fn damaged_header(what: &str) -> Error {
     Error::invalid("spec.source", format!("the image's qcow2 header is damaged: {what}"))
-        .hint("check the file with `qemu-img check` where it was made")
+        .hint("check the file with `qemu-img check FILE` where it was made")
 }

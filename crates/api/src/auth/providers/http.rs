@@ -65,7 +65,7 @@ pub fn read<T: DeserializeOwned>(url: &str, (status, body): (StatusCode, Value))
 
 pub fn unusable(why: impl std::fmt::Display) -> Error {
     Error::unavailable(format!("the identity provider cannot be used: {why}"))
-        .hint("try again, or ask an administrator to check `novacron provider show`")
+        .hint("try again, or ask an administrator to check `novacron provider list`")
 }
 
 fn unreachable(error: &reqwest::Error) -> Error {

@@ -105,7 +105,7 @@ fn is_moved_live(state: &StateSnapshot, vm: &Object<Vm>) -> Result<bool> {
         }
         (VmState::Running, Run::Running) | (VmState::Paused, Run::Paused) => Ok(true),
         (VmState::Paused, _) => Err(refused(vm, "was halted by its hypervisor")
-            .hint("fix the cause shown by `novacron info`, then resume it")),
+            .hint(format!("fix the cause shown by `novacron show {}`, then resume it", vm.name()))),
         (VmState::Stopped | VmState::Failed, _) => {
             check_can_move_offline(state, vm).map(|()| false)
         }

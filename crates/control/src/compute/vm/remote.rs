@@ -165,7 +165,7 @@ pub(super) fn migrate(
         if target.status.remote.is_none_or(|remote| remote.hypervisor != *hypervisor) {
             let message = format!("node \"{to}\" is not a host of hypervisor \"{hypervisor}\"");
             return Err(Error::invalid("to", message)
-                .hint("to move the VM to QEMU, stop it and use `novacron import --from`"));
+                .hint(format!("to move the VM to QEMU, stop it and run `novacron import --from {hypervisor} {} NAME`", vm.name())));
         }
     }
     let is_allowed = |target: &Object<Node>| {

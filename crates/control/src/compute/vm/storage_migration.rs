@@ -35,9 +35,9 @@ pub(super) fn check_pool(
         let volume = local.volume.name();
         let message =
             format!("volume \"{volume}\" is qcow2, and volumes in pool \"{name}\" are raw");
-        return Err(
-            Error::invalid("pool", message).hint("migrate first, then run `novacron volume move`")
-        );
+        return Err(Error::invalid("pool", message).hint(format!(
+            "migrate first, then run `novacron volume move {volume} --pool {name}`"
+        )));
     }
     if constraints.local.is_empty() {
         let vm = vm.name();

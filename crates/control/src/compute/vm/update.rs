@@ -87,7 +87,10 @@ fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
         return Err(immutable_field("spec.image").hint("create another VM"));
     }
     if old.spec.disks != new.spec.disks {
-        return Err(immutable_field("spec.disks").hint("use `novacron volume attach` and `detach`"));
+        return Err(immutable_field("spec.disks").hint(format!(
+            "use `novacron volume attach VOLUME {0}` and `novacron volume detach VOLUME {0}`",
+            old.name()
+        )));
     }
     Ok(())
 }

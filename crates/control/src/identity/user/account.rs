@@ -82,7 +82,7 @@ pub fn invited(state: &Snapshot, now: Time, code_hash: &str) -> Result<(Object<T
     let found = invitation.and_then(|it| account(&it).map(|account| (it, account)));
     found.ok_or_else(|| {
         Error::new(Code::Unauthenticated, "the invitation is used up, expired or wrong")
-            .hint("an administrator can create a new one with `novacron user reset-password`")
+            .hint("an administrator can create a new one with `novacron user reset-password USER`")
     })
 }
 

@@ -50,7 +50,7 @@ fn check(field: &str, chain: &str, key: &str) -> Result<()> {
     }
     if chain.contains("BEGIN TRUSTED CERTIFICATE") {
         return Err(invalid("chain", "the chain has a certificate with OpenSSL's trust settings")
-            .hint("convert it with `openssl x509 -in CERTIFICATE`"));
+            .hint("convert it with `openssl x509 -in FILE`"));
     }
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(chain.as_bytes())
         .collect::<Result<Vec<_>, _>>()
@@ -63,7 +63,7 @@ fn check(field: &str, chain: &str, key: &str) -> Result<()> {
     }
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
         invalid("key", "the private key is not in PEM format, or has a passphrase")
-            .hint("convert it with `openssl pkey -in KEY`")
+            .hint("convert it with `openssl pkey -in FILE`")
     })?;
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     match CertifiedKey::from_der(certificates, key, &provider) {

@@ -44,7 +44,7 @@ pub(super) fn subnet(nic: usize) -> Cidr {
 pub(super) fn check() -> Result<()> {
     find_program(PROGRAM).map(drop).ok_or_else(|| {
         Error::unsupported("a container on a user network needs slirp4netns")
-            .hint("install it on the node (apt install slirp4netns), or use a managed network")
+            .hint("install it on the node (sudo apt install slirp4netns), or use a managed network")
     })
 }
 

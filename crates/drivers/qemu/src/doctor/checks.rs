@@ -25,9 +25,9 @@ pub fn qemu(version: Option<&str>, qemu_img: Option<&str>) -> Finding {
         // Debian's QEMU conflicts with newer tools from backports.
         let newer = qemu_img.and_then(parse_version).is_some_and(|(major, _)| major > QEMU_MIN.0);
         let todo = if newer {
-            "apt install -t bookworm-backports qemu-system-x86"
+            "sudo apt install -t bookworm-backports qemu-system-x86"
         } else {
-            "apt install qemu-system-x86"
+            "sudo apt install qemu-system-x86"
         };
         return fail(check, "QEMU is not installed: guests cannot run", todo);
     };
@@ -44,7 +44,7 @@ pub fn qemu_img(version: Option<&str>) -> Finding {
         None => fail(
             check,
             "qemu-img is not installed: images cannot be imported",
-            "apt install qemu-utils",
+            "sudo apt install qemu-utils",
         ),
     }
 }
@@ -56,7 +56,7 @@ pub fn firmware(found: Option<&str>) -> Finding {
         None => warn(
             check,
             "UEFI firmware is not installed: guests boot by BIOS only",
-            "apt install ovmf",
+            "sudo apt install ovmf",
         ),
     }
 }
@@ -66,7 +66,7 @@ pub fn tpm(found: bool) -> Finding {
     if found {
         return ok(check, "swtpm is installed: VMs can have a TPM".to_owned());
     }
-    warn(check, "swtpm is not installed: no VM can have a TPM", "apt install swtpm")
+    warn(check, "swtpm is not installed: no VM can have a TPM", "sudo apt install swtpm")
 }
 
 pub fn broken_tpm(error: &Error, advice: String) -> Finding {
@@ -90,7 +90,7 @@ pub fn acceleration((accelerator, reason): (Accelerator, String), root: bool) ->
     match accelerator {
         Accelerator::Kvm => ok(check, reason),
         Accelerator::Tcg if reason.contains("ermission denied") && !root => {
-            warn(check, reason, "sudo usermod -aG kvm \"$USER\", then log in again")
+            warn(check, reason, "sudo usermod -aG kvm \"$USER\"    # then log in again")
         }
         Accelerator::Tcg => {
             let todo = "enable VT-x or AMD-V in the machine's firmware; inside a VM, enable nested \

@@ -31,7 +31,8 @@ pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Resu
         Error::conflict(format!("VM \"{vm}\" of hypervisor \"{name}\" {reason}")).at("vm")
     };
     if found.template {
-        return Err(refused("is a template").hint("create VMs from it with `novacron launch`"));
+        return Err(refused("is a template")
+            .hint(format!("give it as the image of a new VM with --hypervisor {name}")));
     }
     // This includes a VM that the gateway has created but not yet recorded.
     let is_linked = |vm: &&Object<Vm>| {

@@ -250,6 +250,9 @@ fn fill_devices(hypervisor: &Object<Hypervisor>, remote: &mut RemoteSpec) -> Res
         return Ok(());
     };
     let (name, other) = (hypervisor.name(), excerpt(other));
-    Err(Error::invalid(field, format!("hypervisor \"{name}\" offers no network \"{other}\""))
-        .hint(format!("an administrator can offer it: `novacron hypervisor set {name} --network`")))
+    Err(Error::invalid(field, format!("hypervisor \"{name}\" offers no network \"{other}\"")).hint(
+        format!(
+            "`novacron hypervisor show {name}` lists the networks that an administrator has offered"
+        ),
+    ))
 }
