@@ -201,7 +201,7 @@ pub(crate) async fn choose_repository(session: &Session, given: Option<String>) 
     match names[..] {
         [only] => Ok(only.to_owned()),
         [] => Err(Failure::usage("there is no backup repository")
-            .hint("create one with `novacron repository create`")),
+            .hint("create one with `novacron repository create NAME --path PATH`")),
         _ => Err(Failure::usage("there are several backup repositories")
             .hint(format!("add --repository with one of: {}", names.join(", ")))),
     }

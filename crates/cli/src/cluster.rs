@@ -10,7 +10,7 @@ mod token;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use novacron_model::Member;
+use novacron_model::{JoinString, Member};
 use serde_json::json;
 
 use crate::client::ApiRequest;
@@ -40,6 +40,8 @@ pub enum ClusterCommand {
     Status,
     /// List cluster members
     Members(ListArgs),
+    /// Join this freshly installed host to a cluster
+    Join(JoinArgs),
     /// Manage join tokens for adding nodes
     #[command(subcommand)]
     Token(token::TokenCommand),
@@ -68,6 +70,25 @@ pub enum ClusterCommand {
     Restore(RestoreArgs),
     /// Recover from permanent quorum loss using this node's replica; stop the daemon first
     Recover(RecoverArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct JoinArgs {
+    /// Token from `novacron cluster token create` on a member, or - to read it from stdin
+    #[arg(env = "NOVACRON_JOIN_TOKEN", hide_env_values = true)]
+    token: String,
+    /// Server settings file (TOML) [default: /etc/novacron/novacron.toml]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+}
+
+impl JoinArgs {
+    pub fn token(&self) -> Result<JoinString> {
+        if self.token == "-" {
+            return Ok(crate::prompt::secret_from_stdin("join token")?.parse()?);
+        }
+        Ok(self.token.parse()?)
+    }
 }
 
 #[derive(Debug, Clone, Args)]
@@ -117,7 +138,7 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
         ClusterCommand::Balance(args) => balance::run(session, &args).await,
         ClusterCommand::Rebalancer(args) => balance::rebalancer(session, &args).await,
         ClusterCommand::Backup { file } => state::run(session, StateCommand::Backup { file }).await,
-        ClusterCommand::Restore(_) | ClusterCommand::Recover(_) => {
+        ClusterCommand::Join(_) | ClusterCommand::Restore(_) | ClusterCommand::Recover(_) => {
             Err(Failure::usage("this command needs the server binary and its data directory"))
         }
     }

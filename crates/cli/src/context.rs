@@ -105,7 +105,7 @@ fn token(args: &AddArgs) -> Result<Option<String>> {
     if let Some(token) = variable(TOKEN_ENV) {
         return Ok(Some(token));
     }
-    prompt::secret("Token (from `novacron token create` on the cluster): ")
+    prompt::secret("Token (from `novacron token create NAME` on the cluster): ")
 }
 
 fn list(globals: &Globals) -> Result<()> {

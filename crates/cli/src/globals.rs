@@ -29,7 +29,7 @@ pub struct Globals {
         global = true,
         value_name = "NAME",
         conflicts_with = "data_dir",
-        help = "Cluster to connect to, as named by `context add` [env: NOVACRON_CONTEXT]"
+        help = "Cluster to connect to, by the name of its context [env: NOVACRON_CONTEXT]"
     )]
     pub context: Option<String>,
 

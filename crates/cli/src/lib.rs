@@ -29,6 +29,7 @@ mod globals;
 mod identity;
 mod input;
 mod keywords;
+mod local_api;
 mod monitoring;
 mod network;
 mod output;
@@ -38,6 +39,8 @@ mod resource_kind;
 mod session;
 mod signals;
 mod storage;
+mod sudo;
+mod suggestion;
 mod table;
 mod task;
 mod tenancy;
@@ -48,15 +51,17 @@ mod web;
 
 pub use aliases::add_aliases;
 pub use cluster::state::{RestoreArgs, StateCommand};
-pub use cluster::{ClusterCommand, RecoverArgs};
+pub use cluster::{ClusterCommand, JoinArgs, RecoverArgs};
 pub use completion::complete_if_requested;
 pub use failure::Failure;
-pub use globals::{Format, Globals, default_data_dir};
+pub use globals::{Format, Globals, SYSTEM_DATA_DIR, default_data_dir};
 pub use input::expand_home;
 pub use keywords::parse_arguments;
+pub use local_api::LocalApi;
 pub use output::value as print;
 pub use prompt::confirm;
 pub use reference::reference;
+pub use suggestion::{complete as complete_suggestions, remember as remember_invocation};
 pub use transport::STOP_REASON_FILE;
 pub use transport::tls::fingerprint;
 
@@ -246,7 +251,13 @@ pub fn command() -> clap::Command {
 /// Runs a command. `root` is the clap definition of the whole binary, used for completions. Prints
 /// any failure and returns its exit code.
 pub async fn run(command: Command, globals: Globals, root: clap::Command) -> ExitCode {
-    match perform(command, &globals, root).await {
+    remember_invocation(&globals);
+    finish(perform(command, &globals, root).await)
+}
+
+/// Prints a command's failure, and returns its exit code.
+pub fn finish(result: Result<()>) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.message.is_empty() {

@@ -22,10 +22,10 @@ pub fn bytes(bytes: &[u8]) -> Result<()> {
     Ok(out.flush()?)
 }
 
-/// Prints a note to stderr.
+/// Prints a note to stderr, and completes the commands that it suggests.
 pub fn note(text: impl AsRef<str>) {
     // A closed stderr is not a failure.
-    let _ = writeln!(io::stderr(), "{}", text.as_ref());
+    let _ = writeln!(io::stderr(), "{}", crate::suggestion::complete(text.as_ref()));
 }
 
 /// Prints a value as JSON or YAML, or in table format the text that `table` returns.

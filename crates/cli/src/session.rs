@@ -183,7 +183,8 @@ fn select_target(globals: &Globals) -> Result<ApiTarget> {
 /// Falls back to the system daemon's socket if the user has no daemon of their own.
 fn default_socket(own: PathBuf) -> PathBuf {
     let system = PathBuf::from(SYSTEM_DATA_DIR).join(SOCKET);
-    if !own.exists() && system.exists() { system } else { own }
+    // A user outside the daemon's group cannot see its socket, and is told so when connecting.
+    if !own.exists() && system.try_exists().unwrap_or(true) { system } else { own }
 }
 
 fn named_target(name: &str, globals: &Globals) -> Result<ApiTarget> {
@@ -191,8 +192,9 @@ fn named_target(name: &str, globals: &Globals) -> Result<ApiTarget> {
         return Ok(ApiTarget::Socket(globals.data_dir().join(SOCKET)));
     }
     let context = Contexts::load()?.contexts.remove(name).ok_or_else(|| {
-        Failure::usage(format!("context \"{name}\" does not exist"))
-            .hint("see `novacron context list`, or add it with `novacron context add`")
+        Failure::usage(format!("context \"{name}\" does not exist")).hint(format!(
+            "see `novacron context list`, or add it with `novacron context add {name} URL`"
+        ))
     })?;
     Ok(ApiTarget::Context(name.to_owned(), context))
 }

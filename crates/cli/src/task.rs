@@ -17,7 +17,7 @@ use crate::table::{Column, NONE, duration, lines, seconds, text};
 use crate::verbs::batch::BatchResult;
 use crate::verbs::{ListArgs, list};
 
-mod progress;
+pub mod progress;
 mod view;
 mod wait;
 

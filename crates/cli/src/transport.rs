@@ -93,24 +93,36 @@ async fn tcp(authority: &str) -> Result<TcpStream> {
 
 fn no_daemon(path: &std::path::Path, error: &std::io::Error) -> Failure {
     let directory = path.parent().unwrap_or(path).display();
+    let is_system = path.starts_with(crate::globals::SYSTEM_DATA_DIR);
     if error.kind() == std::io::ErrorKind::PermissionDenied {
+        let hint = if is_system {
+            "run the command with sudo, or run `sudo usermod -aG novacron \"$USER\"` and log in again"
+        } else {
+            "run the command as the user who started the daemon, or as root"
+        };
         return Failure::new(DENIED, format!("permission denied for {}", path.display()))
-            .hint("run the command as the user who started the daemon, or as root");
+            .hint(hint);
     }
     let reason = std::fs::read_to_string(path.with_file_name(STOP_REASON_FILE)).unwrap_or_default();
     if !reason.is_empty() {
         let reason = crate::table::one_line(&reason);
         return Failure::unreachable(format!("the daemon at {directory} has stopped: {reason}"));
     }
-    Failure::unreachable(format!("no NovaCron at {directory}")).hint(format!(
+    let failure = Failure::unreachable(format!("no NovaCron at {directory}"));
+    let units = ["/lib/systemd/system/novacron.service", "/etc/systemd/system/novacron.service"];
+    if is_system && units.iter().any(|unit| std::path::Path::new(unit).exists()) {
+        return failure.hint("start it with `sudo systemctl start novacron`");
+    }
+    let directory = crate::suggestion::quote(&directory.to_string());
+    failure.hint(format!(
         "start one with `novacron server --data-dir {directory}`, or name another with --data-dir \
          or --context"
     ))
 }
 
 fn not_trusted(authority: &str, error: &std::io::Error) -> Failure {
-    Failure::unreachable(format!("{authority} cannot be trusted: {error}")).hint(
+    Failure::unreachable(format!("{authority} cannot be trusted: {error}")).hint(format!(
         "if its certificate authority was changed on purpose, add the context again with \
-         `novacron context add`",
-    )
+         `novacron context add NAME https://{authority}`"
+    ))
 }

@@ -13,8 +13,10 @@ use std::path::{Path, PathBuf};
 
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
+use novacron_control::cluster::user_objects;
 use novacron_model::cluster::join_string::JoinString;
-use novacron_model::{Error, Image, Kind, Name, Result, Vm, Volume};
+use novacron_model::key::display_kind;
+use novacron_model::{Error, Image, Kind, KindId, Name, Result, Vm, Volume};
 use novacron_pki::{ANY_MEMBER, MemberKey};
 use novacron_raft::transport::{connect_pinned, full};
 use novacron_raft::{Options, RaftStore};
@@ -66,6 +68,43 @@ pub fn finish_join(data: &Path) -> Result<()> {
 
 fn admission_file(data: &Path) -> PathBuf {
     membership::cluster_dir(data).join("admitted.json")
+}
+
+/// Whether a join of this data directory has passed its commit point.
+pub fn has_joined(data: &Path) -> Result<bool> {
+    Ok(admission_file(data).exists() || Membership::read(data)?.is_some())
+}
+
+/// Refuses a data directory whose store holds anything that a user has created. This is stricter
+/// than the check of [`join`].
+pub async fn check_unused(data: &Path) -> Result<()> {
+    let dir = data.join("store");
+    if !dir.exists() {
+        return Ok(());
+    }
+    let store = RaftStore::open(&dir, Options::default()).await.map_err(internal)?;
+    let objects = user_objects::list(&store.snapshot());
+    store.shutdown().await;
+    refuse_user_objects(&objects)
+}
+
+/// Fails unless the list of kinds and names is empty.
+pub fn refuse_user_objects(objects: &[(KindId, String)]) -> Result<()> {
+    const NAMED_MAX: usize = 5;
+    if objects.is_empty() {
+        return Ok(());
+    }
+    let describe =
+        |(kind, name): &(KindId, String)| format!("{} \"{name}\"", display_kind(kind.info().name));
+    let mut named: Vec<String> = objects.iter().take(NAMED_MAX).map(describe).collect();
+    named.extend(
+        (objects.len() > NAMED_MAX).then(|| format!("and {} more", objects.len() - NAMED_MAX)),
+    );
+    Err(Error::conflict(format!(
+        "this host holds what a join would leave behind: {}",
+        named.join(", ")
+    ))
+    .hint("only an unused host can join; export what you need and delete the objects"))
 }
 
 /// Refuses to join if the node holds VMs, volumes or images, or already belongs to a cluster.
@@ -123,7 +162,9 @@ pub async fn request_admission(
         )
     };
     let mut cluster =
-        connect_pinned(cluster_address, &invitation.fingerprint).await.with_context(unreachable)?;
+        connect_pinned(cluster_address, &invitation.fingerprint).await.with_context(unreachable).map_err(|error| {
+            error.hint("if a firewall blocks that port, `novacron doctor` on that member says how to open it")
+        })?;
     let request = Request::post(format!("https://{ANY_MEMBER}{JOIN}"))
         .body(full(serde_json::to_vec(&request).map_err(internal)?))
         .map_err(internal)?;

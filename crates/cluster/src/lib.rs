@@ -53,7 +53,7 @@ use novacron_agent::{PeerClient, Secrets};
 use novacron_model::Name;
 
 pub use check_in::Isolation;
-pub use joining::{finish_join, join};
+pub use joining::{check_unused, finish_join, has_joined, join, refuse_user_objects};
 pub use member::Member;
 pub use membership::Membership;
 pub use peer_services::{PeerCaller, PeerServices};

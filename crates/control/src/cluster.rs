@@ -8,4 +8,5 @@ pub mod join_token;
 pub mod maintenance;
 pub mod member;
 pub mod node;
+pub mod user_objects;
 pub mod worker;

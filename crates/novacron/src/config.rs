@@ -23,6 +23,9 @@ pub use metrics::Metrics;
 /// The documented defaults, as `novacron config show --defaults` prints them.
 pub const DEFAULTS: &str = include_str!("defaults.toml");
 
+/// The settings of an installed service.
+pub const SYSTEM_FILE: &str = "/etc/novacron/novacron.toml";
+
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
@@ -223,6 +226,15 @@ impl Config {
             .map_err(|error| anyhow::anyhow!("{} {error}", path.display()))
             .context(Misconfigured)?;
         Self::parse(&text).with_context(|| format!("in {}", path.display())).context(Misconfigured)
+    }
+
+    /// Like [`Self::read`], but a command that names neither a file nor a data directory gets the
+    /// settings of the installed service.
+    pub fn read_installed(path: Option<&Path>, globals: &Globals) -> Result<Self> {
+        let system = Path::new(SYSTEM_FILE);
+        let has_data_dir =
+            globals.data_dir() != novacron_cli::default_data_dir() || globals.data_dir.is_some();
+        Self::read(path.or((!has_data_dir && system.exists()).then_some(system)))
     }
 
     /// The data directory. Precedence: the flag, the settings file, the environment, the default.

@@ -14,14 +14,20 @@ use crate::data_dir;
 
 #[derive(ClapArgs)]
 pub struct Args {
-    /// Settings file (TOML)
+    /// Settings file (TOML) [default: for root, /etc/novacron/novacron.toml if it exists]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
 
 /// Runs the checks. Exits with 1 if a requirement for running guests is missing.
 pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
-    let config = match Config::read(args.config.as_deref()) {
+    // Another user's daemon is not the service, whose data directory that user cannot examine.
+    let config = if rustix::process::geteuid().is_root() {
+        Config::read_installed(args.config.as_deref(), globals)
+    } else {
+        Config::read(args.config.as_deref())
+    };
+    let config = match config {
         Ok(config) => config,
         Err(error) => {
             eprintln!("novacron: {error:#}");
@@ -38,7 +44,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
         data_dir,
     })
     .await;
-    findings.extend(crate::network::findings());
+    findings.extend(crate::network::findings(&config));
     crate::xen::update_findings(&config.xen, &mut findings).await;
     crate::drivers::update_findings(&config, &mut findings).await;
     if let Err(error) = print_findings(globals.output, &findings) {

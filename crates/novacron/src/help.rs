@@ -106,6 +106,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         &["vc1 --kind vsphere --url https://vc.example.com --user novacron --password-stdin"],
     ),
     ("hypervisor adopt", &["vc1 billing-db", "vc1 vm-42 --name db"]),
+    ("cluster join", &["TOKEN"]),
     ("cluster token create", &["--ttl 2h", "--role worker --uses 10"]),
     ("server", &["--config novacron.toml", "--name n1 --advertise 10.0.0.1", "--sim 3"]),
     ("role grant", &["member --user ana --project team", "admin --user ana --organization acme"]),

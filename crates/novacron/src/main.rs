@@ -14,6 +14,8 @@ mod fleet;
 mod gateway;
 mod help;
 mod history;
+mod host_setup;
+mod join;
 mod log_ring;
 mod logging;
 mod metrics;
@@ -25,6 +27,8 @@ mod proxy;
 mod server;
 mod services;
 mod state;
+#[cfg(test)]
+mod suggested_commands;
 mod watchdog;
 mod xen;
 
@@ -61,6 +65,9 @@ enum Command {
     Db(db::Command),
     /// Check this host's requirements and suggest fixes
     Doctor(doctor::Args),
+    /// Prepare this host or undo that, for the installers
+    #[command(hide = true)]
+    HostSetup(host_setup::Args),
     /// Run the fencing watchdog, which kills guests when their node's lease expires
     #[command(hide = true)]
     Keeper(watchdog::Args),
@@ -125,6 +132,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    novacron_cli::remember_invocation(&cli.globals);
     let result = match cli.command {
         Command::Client(command) => match *command {
             novacron_cli::Command::State(StateCommand::Restore(args))
@@ -134,6 +142,9 @@ fn main() -> ExitCode {
             novacron_cli::Command::Cluster(ClusterCommand::Recover(args)) => {
                 state::recover::run(&args, &cli.globals)
             }
+            novacron_cli::Command::Cluster(ClusterCommand::Join(args)) => {
+                return novacron_cli::finish(runtime.block_on(join::run(&args, &cli.globals)));
+            }
             command => {
                 let run = novacron_cli::run(command, cli.globals, help::command());
                 return runtime.block_on(run);
@@ -141,6 +152,7 @@ fn main() -> ExitCode {
         },
         Command::Server(args) => runtime.block_on(server::run(&args, &cli.globals)),
         Command::Db(command) => runtime.block_on(db::run(command, &cli.globals)),
+        Command::HostSetup(args) => host_setup::run(&args, &cli.globals),
         Command::Fleet(args) => runtime.block_on(fleet::run(&args)),
         // Handled above, before the runtime was started.
         Command::Keeper(_) | Command::NbdServer(_) | Command::Proxy(_) => Ok(()),
@@ -161,7 +173,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("novacron: {error:#}");
+            eprintln!("novacron: {}", novacron_cli::complete_suggestions(&format!("{error:#}")));
             let usage = error.is::<config::Misconfigured>();
             if usage { ExitCode::from(2) } else { ExitCode::FAILURE }
         }

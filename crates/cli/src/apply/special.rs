@@ -75,8 +75,9 @@ fn check_volume(disk: &Value, volume: &Value) -> Result<()> {
         && mebibytes(&disk["size"]) != mebibytes(&spec["size"])
     {
         let message = format!("the size of disk {} differs from that of its volume", disk["name"]);
+        let size = mebibytes(&disk["size"]).unwrap_or_default();
         return Err(Failure::usage(message)
-            .hint(format!("run `novacron volume resize {name} SIZE`, or correct the file")));
+            .hint(format!("run `novacron volume resize {name} {size}MiB`, or correct the file")));
     }
     for field in ["pool", "image"] {
         let Some(given) = disk[field].as_str() else { continue };

@@ -72,7 +72,7 @@ pub async fn detach(session: &Session, args: DetachArgs) -> Result<()> {
     let shown = VOLUME.display_name(&args.volume);
     if !status.is_read_only() {
         return Err(Failure::usage(format!("{shown} is not an attached backup"))
-            .hint("detach it with `novacron volume detach`"));
+            .hint("`novacron volume list` shows its VM, and `novacron volume detach --help` how to detach it"));
     }
     if let Some(attachment) = &status.attachment {
         let path = VM.path(&session.project, attachment.vm.as_str()) + "/detach";

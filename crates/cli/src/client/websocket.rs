@@ -73,6 +73,6 @@ pub fn failure(error: Error) -> Failure {
             problem::failure(response.status(), body)
         }
         error => Failure::unreachable(format!("the connection to the guest broke: {error}"))
-            .hint("the VM may have stopped; see `novacron info NAME`"),
+            .hint("the VM may have stopped; see `novacron list`"),
     }
 }

@@ -44,7 +44,7 @@ pub async fn run(session: &Session, command: StateCommand) -> Result<()> {
     match command {
         StateCommand::Backup { file } => back_up(session, &file).await,
         StateCommand::Restore(_) => {
-            Err(Failure::usage("`state restore` needs the server binary and its data directory"))
+            Err(Failure::usage("this command needs the server binary and its data directory"))
         }
     }
 }

@@ -30,7 +30,7 @@ pub const NOUN: ResourceKind<JoinToken> = ResourceKind::new(&[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum TokenCommand {
-    /// Create a token for `novacron server --join TOKEN` on a new node
+    /// Create a token for `novacron cluster join TOKEN` on a new node
     Create(CreateArgs),
     /// List join tokens
     List(ListArgs),
@@ -108,5 +108,7 @@ fn guidance(spec: &JoinTokenSpec) -> String {
         None | Some(1) => "one node".to_owned(),
         Some(uses) => format!("{uses} nodes"),
     };
-    format!("valid for {nodes}{until}; on each new node, run `novacron server --join` with:")
+    format!(
+        "valid for {nodes}{until}; on each new node, run `sudo novacron cluster join TOKEN` with:"
+    )
 }

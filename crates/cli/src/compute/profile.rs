@@ -13,7 +13,7 @@ impl Resource for Profile {
         placeholder: "PROFILE",
         create: "Create a performance profile; omitted options are those of balanced",
         list: "List performance profiles",
-        set: "Change a profile; a VM gets the change with `novacron set VM --profile`",
+        set: "Change a profile; a VM gets the change when its profile is set again",
         delete: "Delete custom profiles; their VMs keep the options",
     };
     const COLUMNS: &'static [Column<Object<Self>>] = &[

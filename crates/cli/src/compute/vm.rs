@@ -5,14 +5,16 @@ use clap::Subcommand;
 use crate::failure::Result;
 use crate::monitoring::metrics::{self, TopArgs};
 use crate::session::Session;
-use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list};
+use crate::verbs::{DeleteArgs, ListArgs, delete, edit};
 
+mod boot_wait;
 mod clone;
 mod cloud_init;
 mod columns;
 mod console;
 mod container;
 mod create;
+mod endpoints;
 mod exec;
 mod explain;
 mod file;
@@ -20,6 +22,7 @@ mod ha;
 mod hardware;
 mod import;
 mod lifecycle;
+mod login_advice;
 mod logs;
 mod migrate;
 mod peer;
@@ -145,7 +148,7 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
         VmCommand::Launch(args) => create::launch(session, &args).await,
         VmCommand::Create(args) => create::create(session, &args).await,
         VmCommand::Clone(args) => clone::clone(session, &args).await,
-        VmCommand::List(args) => list::list(session, &NOUN, &args).await,
+        VmCommand::List(args) => endpoints::list(session, &args).await,
         VmCommand::Show { name } => session.show(&NOUN, &name).await,
         VmCommand::Explain { name } => explain::explain(session, &name).await,
         VmCommand::Top(args) => metrics::vms(session, &args).await,
@@ -165,7 +168,7 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
         VmCommand::Console(args) => console::console(session, &args).await,
         VmCommand::Screen(args) => screen::screen(session, &args).await,
         VmCommand::Exec(args) => exec::exec(session, &args).await,
-        VmCommand::Ssh(args) => ssh::ssh(session, &args).await,
+        VmCommand::Ssh(args) => Box::pin(ssh::ssh(session, &args)).await,
         VmCommand::Logs(args) => logs::logs(session, &args).await,
         VmCommand::Export(args) => transfer::export(session, &args).await,
         VmCommand::Import(args) => Box::pin(import::import(session, &args)).await,

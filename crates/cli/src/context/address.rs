@@ -50,7 +50,7 @@ impl FromStr for Address {
         let address = Self { secure, host, port };
         if !secure && !address.is_loopback() {
             return Err(Failure::usage(format!("{text} would send your token in the clear")).hint(
-                "write https://, or reach the machine through `ssh -L 7600:127.0.0.1:7600`",
+                "write https://, or reach the machine through `ssh -L 7600:127.0.0.1:7600 HOST`",
             ));
         }
         Ok(address)

@@ -153,7 +153,7 @@ pub async fn logout(globals: &Globals) -> Result<()> {
     let session = context.and_then(|context| context.session.as_ref());
     let (Some(name), Some(_)) = (name, session) else {
         return Err(Failure::failed("you are not signed in anywhere")
-            .hint("`novacron context remove` removes a context and its token"));
+            .hint("a context with a token needs no sign-out; see `novacron context list`"));
     };
     let ended = Session::open(&Globals { context: Some(name.clone()), ..globals.clone() })?
         .client

@@ -351,8 +351,12 @@ async fn resize(session: &Session, args: &ResizeArgs) -> Result<()> {
         None => session.report(&format!("{display_name} resized to {size}"), &volume),
         Some(error) => {
             let message = format!("{display_name} was not resized: {}", error.message);
-            let again = "the resize is retried automatically; see `novacron volume show`";
-            let hint = error.hint.iter().map(String::as_str).chain([again]).collect::<Vec<_>>();
+            let again = format!(
+                "the resize is retried automatically; see `novacron volume show {}`",
+                args.name
+            );
+            let hint =
+                error.hint.iter().map(String::as_str).chain([again.as_str()]).collect::<Vec<_>>();
             Err(Failure { message, ..error.clone() }.hint(hint.join("; ")))
         }
     }

@@ -258,8 +258,9 @@ async fn a_create_that_broke_is_tried_once_more_under_the_same_key() {
     let result = run(&server, "network create lan").await;
     assert_eq!(result.code, 0, "{result:?}");
     let seen = server.shared.seen.lock().unwrap();
-    assert_eq!(seen.len(), 2);
-    assert_eq!(seen[0].headers["idempotency-key"], seen[1].headers["idempotency-key"]);
+    let keys: Vec<_> = seen.iter().filter_map(|seen| seen.headers.get("idempotency-key")).collect();
+    assert_eq!(keys.len(), 2);
+    assert_eq!(keys[0], keys[1]);
 }
 
 #[tokio::test]

@@ -165,7 +165,7 @@ async fn timeout_exits_with_124_and_a_resume_hint() {
     let (server, _held) = endless();
     let result = run(&server, "start web --timeout 1s").await;
     assert_eq!(result.code, 124, "{result:?}");
-    assert!(result.err.contains(&format!("novacron task wait {ID}")), "{}", result.err);
+    assert!(result.err.contains(&format!("/data task wait {ID}`")), "{}", result.err);
 }
 
 #[tokio::test]
@@ -183,7 +183,7 @@ async fn ctrl_c_leaves_the_task_alone_and_says_how_to_return() {
         rest += &line;
     }
     assert_eq!(child.wait().await.unwrap().code(), Some(130));
-    assert!(rest.contains(&format!("novacron task wait {ID}")), "{rest}");
+    assert!(rest.contains(&format!("/data task wait {ID}`")), "{rest}");
     assert!(server.shared.lines().iter().all(|line| !line.contains("cancel")));
 }
 

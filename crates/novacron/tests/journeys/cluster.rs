@@ -3,6 +3,7 @@
 pub mod disk_failure;
 pub mod failover;
 pub mod fencing;
+pub mod join;
 pub mod membership;
 pub mod partitions;
 pub mod power_cuts;

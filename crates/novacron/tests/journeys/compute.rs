@@ -1,5 +1,7 @@
 //! VM lifecycle, virtual hardware and guest access.
 
+pub mod agent_installation;
+pub mod booting;
 pub mod debian;
 pub mod everyday_input;
 pub mod files;

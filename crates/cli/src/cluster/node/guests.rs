@@ -110,7 +110,9 @@ async fn wait_until_stopped(
         }
         if Instant::now() > deadline {
             let message = format!("timed out waiting for VMs to stop: {}", names(&stopping));
-            return Err(Failure::new(TIMEOUT, message).hint("see `novacron node show`"));
+            return Err(
+                Failure::new(TIMEOUT, message).hint(format!("see `novacron node show {node}`"))
+            );
         }
         sleep(POLL_INTERVAL).await;
     }

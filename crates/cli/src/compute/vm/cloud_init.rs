@@ -35,8 +35,8 @@ pub struct CloudInitArgs {
     /// Read the password of the default user from stdin
     #[arg(long)]
     pub password_stdin: bool,
-    /// Set up qemu-guest-agent; unrestricted also lifts the RHEL family's block on exec and file
-    /// access [default: install for catalogue images, otherwise skip]
+    /// Set up qemu-guest-agent; unrestricted also lifts the block on exec and file access of Fedora
+    /// and the RHEL family [default: install for catalogue images, otherwise skip]
     #[arg(long, value_name = "MODE", value_parser = ["install", "unrestricted", "skip"])]
     pub guest_agent: Option<String>,
     /// Do not install qemu-guest-agent; the same as --guest-agent skip

@@ -1,12 +1,16 @@
 //! The columns of `vm list` and `vm show`.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 
-use novacron_model::compute::vm::{Exit, Firmware, GuestAgent, PortForward, Protocol};
+use novacron_model::compute::vm::{
+    CloudInit, Exit, Firmware, GuestAgent, PortForward, Protocol, VmState,
+};
 use novacron_model::{Object, Vm};
 
-use super::{container, ha, hardware, placement};
+use super::endpoints::{node_of, port_forwards};
+use super::{boot_wait, container, ha, hardware, placement};
 use crate::resource_kind::ResourceKind;
+use crate::suggestion;
 use crate::table::{Column, NONE, lines, size, text};
 
 pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
@@ -17,7 +21,9 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::number("Memory", |vm| size(vm.spec.memory)),
     Column::list_only("Address", endpoint),
     Column::detail("Address", addresses),
+    Column::detail("Host address", host_addresses),
     Column::new("Ports", ports),
+    Column::detail("Login", login),
     Column::unless("Driver", "qemu", |vm| text(&vm.spec.driver)),
     Column::new("Image", container::image_column),
     Column::detail("Command", container::command_column),
@@ -56,6 +62,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Restart order", ha::order),
     Column::detail("Exit cause", |vm| text(&exit(vm).map(|exit| &exit.cause))),
     Column::detail("Exit detail", |vm| text(&exit(vm).map(|exit| &exit.detail))),
+    Column::detail("Guest agent", missing_agent),
     Column::detail("Guest OS", |vm| text(&agent(vm).map(|agent| &agent.os))),
     Column::detail("Hostname", |vm| text(&agent(vm).map(|agent| &agent.hostname))),
     Column::detail("PID", |vm| text(&vm.status.runtime.as_ref().map(|runtime| &runtime.pid))),
@@ -79,20 +86,43 @@ fn for_local_machine(vm: &Object<Vm>, value: String) -> String {
     unless_remote(vm, unless_container(vm, value))
 }
 
-/// Where the VM is reachable from outside: its first address on a bridge or else its first
-/// forwarded port, followed by the number of further endpoints.
+/// The first of the VM's addresses, and the number of further ones. See [`super::endpoints::list`].
 fn endpoint(vm: &Object<Vm>) -> String {
-    let forwarded = port_forwards(vm).map(|port| {
-        format!("{}{}", SocketAddr::new(port.address, port.host), protocol_suffix(port))
-    });
-    let assigned = vm.status.addresses.clone();
-    let own = if assigned.is_empty() { bridged_addresses(vm) } else { assigned };
-    let mut endpoints = own.into_iter().chain(forwarded);
-    match (endpoints.next(), endpoints.count()) {
-        (Some(first), 0) => first,
-        (Some(first), more) => format!("{first} +{more}"),
-        (None, _) if is_address_unknown(vm) => UNKNOWN_ADDRESS.to_owned(),
-        (None, _) => NONE.to_owned(),
+    match vm.status.addresses.split_first() {
+        Some((first, [])) => first.clone(),
+        Some((first, more)) => format!("{first} +{}", more.len()),
+        None if is_address_unknown(vm) => UNKNOWN_ADDRESS.to_owned(),
+        None => NONE.to_owned(),
+    }
+}
+
+fn host_addresses(vm: &Object<Vm>) -> String {
+    match node_of(vm) {
+        Some(node) if !vm.status.host_addresses.is_empty() => {
+            format!("{} (from node {node})", vm.status.host_addresses.join(", "))
+        }
+        _ => NONE.to_owned(),
+    }
+}
+
+/// The command that logs in from anywhere, if the VM has a key for it.
+fn login(vm: &Object<Vm>) -> String {
+    let has_key = vm.spec.cloud_init.as_ref().is_some_and(|settings| !settings.ssh_keys.is_empty());
+    if has_key && vm.status.state == VmState::Running {
+        suggestion::command(&format!("ssh {}", vm.name()))
+    } else {
+        NONE.to_owned()
+    }
+}
+
+/// Shown only while a guest agent that the VM should have is missing.
+fn missing_agent(vm: &Object<Vm>) -> String {
+    let is_expected = vm.status.state == VmState::Running
+        && vm.spec.cloud_init.as_ref().is_some_and(CloudInit::installs_guest_agent);
+    match boot_wait::installation_text(vm) {
+        Some(installation) => installation,
+        None if is_expected && agent(vm).is_none() => "not running yet".to_owned(),
+        None => NONE.to_owned(),
     }
 }
 
@@ -103,26 +133,6 @@ fn is_address_unknown(vm: &Object<Vm>) -> bool {
     vm.status.runtime.as_ref().is_some_and(|runtime| {
         runtime.agent.is_none() && runtime.nics.iter().any(|nic| nic.bridge.is_some())
     })
-}
-
-/// The guest's addresses, except those in QEMU's user-mode network, which are the same in every
-/// guest and unreachable from outside.
-fn bridged_addresses(vm: &Object<Vm>) -> Vec<String> {
-    let Some(runtime) = &vm.status.runtime else { return Vec::new() };
-    let bridged = runtime.nics.iter().filter(|nic| nic.bridge.is_some()).count();
-    if bridged == 0 {
-        return Vec::new();
-    }
-    let is_user_mode = |address: &str| {
-        bridged < runtime.nics.len()
-            && (address.starts_with("10.0.2.") || address.starts_with("fec0:"))
-    };
-    let addresses = runtime.agent.iter().flat_map(|agent| &agent.addresses);
-    addresses.filter(|address| !is_user_mode(address)).cloned().collect()
-}
-
-fn port_forwards(vm: &Object<Vm>) -> impl Iterator<Item = &PortForward> {
-    vm.spec.nics.iter().flatten().flat_map(|nic| &nic.ports)
 }
 
 fn protocol_suffix(port: &PortForward) -> &'static str {
@@ -288,10 +298,12 @@ mod tests {
 
     #[test]
     fn list_shows_the_main_columns() {
+        let mut vm = web();
+        vm["status"]["addresses"] = json!(["127.0.0.1:8080", "[::1]:53/udp"]);
         expect![[r"
             NAME  STATE    CPUS  MEMORY  ADDRESS            PORTS                    IMAGE   NODE  AGE
             web   running     2   2 GiB  127.0.0.1:8080 +1  8080:80, [::]:53:53/udp  debian  n1    60m"]]
-        .assert_eq(&table::list(NOUN.columns, &[fixture(web())], Time(3_600_000)));
+        .assert_eq(&table::list(NOUN.columns, &[fixture(vm)], Time(3_600_000)));
     }
 
     #[test]
@@ -328,19 +340,10 @@ mod tests {
     }
 
     #[test]
-    fn list_address_is_reachable_from_outside() {
-        let address = |nics: Value, addresses: Value| {
-            let mut vm = web();
-            vm["spec"]["nics"] = json!([{}]);
-            vm["status"]["runtime"]["nics"] = nics;
-            vm["status"]["runtime"]["agent"] = addresses;
-            endpoint(&fixture(vm))
-        };
-        let agent = json!({"version": "7", "addresses": ["10.0.2.15", "192.0.2.7"]});
-        let (user, bridged) = (json!({"mac": ""}), json!({"mac": "", "bridge": "br0"}));
-        assert_eq!(address(json!([user]), agent.clone()), "-");
-        assert_eq!(address(json!([user, bridged]), agent.clone()), "192.0.2.7");
-        assert_eq!(address(json!([bridged]), agent), "10.0.2.15 +1", "a LAN may use this range");
-        assert_eq!(address(json!([bridged]), Value::Null), UNKNOWN_ADDRESS);
+    fn a_bridged_guest_without_an_agent_has_an_unknown_address() {
+        let mut vm = web();
+        vm["status"]["runtime"]["nics"] = json!([{"mac": "", "bridge": "br0"}]);
+        vm["status"]["runtime"]["agent"] = Value::Null;
+        assert_eq!(endpoint(&fixture(vm)), UNKNOWN_ADDRESS);
     }
 }

@@ -11,10 +11,9 @@ use super::container::{self, ContainerArgs, Mount, is_container};
 use super::ha::HaArgs;
 use super::hardware::{self, HardwareArgs};
 use super::placement::PlacementArgs;
-use super::{NOUN, ssh_keys};
+use super::{NOUN, login_advice, ssh_keys};
 use crate::args::{LabelArgs, WaitArgs, draft, memory_size, put, storage_size, typed, whole_mib};
 use crate::failure::{Failure, Result};
-use crate::globals::home;
 use crate::network::nic::{ClearPortArgs, PortArgs};
 use crate::session::Session;
 use crate::{output, task};
@@ -102,7 +101,10 @@ struct SpecArgs {
 struct GuestArgs {
     #[command(flatten)]
     cloud_init: CloudInitArgs,
-    #[arg(long, help = "Do not add your own public keys (~/.ssh/*.pub)")]
+    #[arg(
+        long,
+        help = "Do not add your own public keys (~/.ssh/*.pub, under sudo also the calling user's)"
+    )]
     no_ssh_key: bool,
 }
 
@@ -128,21 +130,16 @@ pub async fn launch(session: &Session, args: &LaunchArgs) -> Result<()> {
     resolve_image(session, args.spec.driver, &mut spec).await?;
     spec["run"] = json!("running");
     create_vm(session, &args.name, &args.spec, spec, "is running").await?;
-    if session.is_table() && !args.spec.wait.no_wait {
-        let driver = args.spec.driver.unwrap_or_default();
-        if driver.supports(Capability::Console) {
-            output::note(format!("`novacron console {}` opens its serial console", args.name));
-        } else if driver.supports(Capability::Logs) {
-            output::note(format!("`novacron logs {}` shows its output", args.name));
-        }
-    }
+    login_advice::print(session, &args.name, !args.spec.wait.no_wait).await;
     Ok(())
 }
 
 pub async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     let mut spec = spec(args.image.as_deref(), &args.spec)?;
     resolve_image(session, args.spec.driver, &mut spec).await?;
-    create_vm(session, &args.name, &args.spec, spec, "created").await
+    create_vm(session, &args.name, &args.spec, spec, "created").await?;
+    login_advice::print(session, &args.name, false).await;
+    Ok(())
 }
 
 /// Replaces an image that is given as a file or a URL with the name of its import.
@@ -252,7 +249,7 @@ pub(super) fn ports(ports: &[PortText]) -> Result<Value> {
 fn cloud_init(has_image: bool, args: &GuestArgs) -> Result<Option<Value>> {
     let mut keys = Vec::new();
     if has_image && !args.no_ssh_key {
-        let own = ssh_keys::own(&home().join(".ssh"));
+        let own = ssh_keys::own();
         if !own.is_empty() {
             let files: Vec<_> = own.iter().map(|(file, _)| file.as_str()).collect();
             output::note(format!("adding your public keys: {}", files.join(", ")));

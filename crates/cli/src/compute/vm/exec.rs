@@ -19,6 +19,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::NOUN;
+use super::boot_wait::BootWaitArgs;
 use crate::args::typed;
 use crate::client::ApiRequest;
 use crate::decode::decode;
@@ -46,12 +47,15 @@ pub struct ExecArgs {
     /// Do not read stdin
     #[arg(short, long)]
     no_stdin: bool,
+    #[command(flatten)]
+    boot: BootWaitArgs,
     /// Program and arguments, after --; run without a shell
     #[arg(required = true, last = true, value_name = "PROGRAM")]
     argv: Vec<String>,
 }
 
 pub async fn exec(session: &Session, args: &ExecArgs) -> Result<()> {
+    args.boot.agent(session, &args.name, args.timeout).await?;
     let is_interactive = !args.no_stdin && stdio::is_interactive();
     let shell_options = shell_options(&args.argv).filter(|_| is_interactive);
     let mut command = args.argv.clone();
@@ -157,8 +161,10 @@ async fn buffered(session: &Session, args: &ExecArgs) -> Result<i32> {
     if result.truncated {
         let code = result.exit_code;
         let message = format!("the guest agent truncated the output; the exit code was {code}");
-        return Err(Failure::failed(message)
-            .hint("write the output to a file in the guest and use `novacron file pull`"));
+        return Err(Failure::failed(message).hint(format!(
+            "write the output to a file in the guest, and run `novacron file pull {}:PATH`",
+            args.name
+        )));
     }
     Ok(result.exit_code)
 }
@@ -171,7 +177,7 @@ async fn read_input(args: &ExecArgs) -> Result<Vec<u8>> {
             bytes.extend(chunk?);
             if bytes.len() > BUFFERED_INPUT_MAX {
                 return Err(Failure::usage("stdin is too large for a guest that cannot stream")
-                    .hint("copy it with `novacron file push`"));
+                    .hint(format!("copy it with `novacron file push FILE {}:PATH`", args.name)));
             }
         }
         Ok(bytes)

@@ -11,6 +11,7 @@ use http::HeaderMap;
 use novacron_model::FileMode;
 use novacron_model::compute::file_mode::FILE_MODE_HEADER;
 
+use super::boot_wait::BootWaitArgs;
 use crate::failure::{FAILED, Failure, NOT_FOUND, Result, USAGE};
 use crate::output;
 use crate::session::Session;
@@ -37,6 +38,8 @@ pub enum FileCommand {
         /// Copy directories with their contents
         #[arg(short, long)]
         recursive: bool,
+        #[command(flatten)]
+        boot: BootWaitArgs,
     },
     /// Copy files from the guest, keeping their mode
     Pull {
@@ -49,15 +52,19 @@ pub enum FileCommand {
         /// Copy directories with their contents
         #[arg(short, long)]
         recursive: bool,
+        #[command(flatten)]
+        boot: BootWaitArgs,
     },
 }
 
 pub async fn run(session: &Session, command: FileCommand) -> Result<()> {
     match command {
-        FileCommand::Push { source, target, mode, recursive } => {
+        FileCommand::Push { source, target, mode, recursive, boot } => {
+            boot.agent(session, &target.vm, None).await?;
             push::push(session, &source, &target, mode, recursive).await
         }
-        FileCommand::Pull { source, target, recursive } => {
+        FileCommand::Pull { source, target, recursive, boot } => {
+            boot.agent(session, &source.vm, None).await?;
             // A download catches signals, so they must also be handled between downloads.
             let mut signals = Signals::watch()?;
             tokio::select! {

@@ -215,7 +215,7 @@ fn uploads(
     if definition.is_archive {
         if mapping.system.is_some() || mapping.disk_dir.is_some() || !mapping.disks.is_empty() {
             return Err(Failure::usage("an OVA is imported as a whole")
-                .hint("unpack it with `tar xf`, and import its .ovf file"));
+                .hint("unpack it with `tar xf FILE`, and import its .ovf file"));
         }
         if mapping.configuration.is_some()
             && !files::are_default_disks(&definition.text, &plan.disks)
@@ -223,7 +223,7 @@ fn uploads(
             return Err(Failure::usage(
                 "this configuration has other disks than the OVA's default",
             )
-            .hint("unpack the OVA with `tar xf`, and import its .ovf file"));
+            .hint("unpack the OVA with `tar xf FILE`, and import its .ovf file"));
         }
         let whole =
             Upload { source: Source::File(source.to_owned()), image: image.to_owned(), disk: None };
@@ -259,7 +259,7 @@ async fn import_bundle(session: &Session, args: &ImportArgs) -> Result<()> {
     let response =
         create(session, args, name, json!({"image": image})).await.map_err(|failure| {
             failure.hint(format!(
-                "the image was kept; retry with `novacron vm create VM --image {image}`"
+                "the image was kept; retry with `novacron vm create {name} --image {image}`"
             ))
         })?;
     wait(session, args, name, response).await

@@ -64,7 +64,7 @@ async fn serve_port(
         return Err(Failure::usage(format!(
             "{listen} is not a loopback address, and VNC has no password here"
         ))
-        .hint("listen on 127.0.0.1 and reach it through `ssh -L`"));
+        .hint("listen on 127.0.0.1 and reach it through an SSH port forward"));
     }
     let listener = TcpListener::bind(listen).await?;
     let address = listener.local_addr()?;

@@ -1,29 +1,33 @@
 //! `ssh`: runs the local `ssh` against a guest.
 //!
-//! It connects to a forwarded port or a bridged address if this machine reaches one. Otherwise it
-//! tunnels the connection through a streamed `exec`.
+//! It connects to an address of the guest or a forwarded port if this machine reaches one.
+//! Otherwise it tunnels the connection through a streamed `exec`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
 use novacron_model::compute::guest_access::{ExecStart, STDERR};
-use novacron_model::compute::vm::{Protocol, VmState};
+use novacron_model::compute::vm::VmState;
 use novacron_model::{Object, Vm};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-use super::NOUN;
+use super::boot_wait::{self, BootWaitArgs};
+use super::endpoints::Viewpoint;
 use super::exec::stream::RemoteProgram;
+use super::{NOUN, ssh_keys};
 use crate::failure::{CONFLICT, Failure, Result};
 use crate::output;
 use crate::session::Session;
 
-const SSH_PORT: u16 = 22;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const TUNNEL_TIMEOUT: Duration = Duration::from_secs(20);
+/// The shell's exit code if the guest has no program for the relay. Waiting does not help then.
+const NOT_FOUND_CODE: i32 = 127;
 /// Connects stdin and stdout to the guest's own SSH server.
 const RELAY: &str = "if command -v bash > /dev/null; then \
     exec bash -c 'exec 3<> /dev/tcp/127.0.0.1/22 || exit; \
@@ -49,6 +53,8 @@ pub struct SshArgs {
     /// Name of the VM; the user defaults to the image's default user
     #[arg(value_name = "[USER@]VM")]
     destination: String,
+    #[command(flatten)]
+    boot: BootWaitArgs,
     /// Options for ssh, then the command to run
     #[arg(value_name = "ARGUMENT", trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
@@ -60,6 +66,13 @@ pub async fn ssh(session: &Session, args: &SshArgs) -> Result<()> {
         None => (None, args.destination.as_str()),
     };
     let vm = session.get(&NOUN, name).await?;
+    let viewpoint = Viewpoint::find(session, std::slice::from_ref(&vm)).await;
+    let mut route = None;
+    let is_ready = async |vm: &Object<Vm>| {
+        route = find_route(session, &viewpoint, vm).await;
+        route.is_some()
+    };
+    let vm = args.boot.until(session, vm, None, is_ready).await?;
     if vm.status.runtime.as_ref().is_none_or(|runtime| runtime.state != VmState::Running) {
         return Err(Failure::new(CONFLICT, format!("VM \"{name}\" is not running"))
             .hint(format!("see `novacron info {name}`")));
@@ -70,20 +83,21 @@ pub async fn ssh(session: &Session, args: &SshArgs) -> Result<()> {
         // Ports and addresses are reused, so the host key is recorded under the VM's uid.
         command.args(["-o", &format!("HostKeyAlias=novacron-{}", vm.meta.uid)]);
         command.args(["-o", "CheckHostIP=no", "-o", "StrictHostKeyChecking=accept-new"]);
-        if !has_login_option(&args.arguments) {
+        if !has_option(&args.arguments, "-l") {
             command.args(["-l", user]);
+        }
+        if !has_option(&args.arguments, "-i") {
+            let authorized = vm.spec.cloud_init.as_ref().map(|settings| &settings.ssh_keys[..]);
+            for identity in ssh_keys::identities(authorized.unwrap_or_default()) {
+                command.arg("-i").arg(identity);
+            }
         }
         command.args(["-p", &address.port().to_string(), &address.ip().to_string()]);
         command.args(&args.arguments);
         command
     };
-    for address in addresses(&vm, is_on_this_machine(session, &vm).await?) {
-        if let Ok(Ok(probe)) =
-            tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await
-        {
-            drop(probe);
-            return Err(cannot_run(&command(address).exec()));
-        }
+    if let Some(Route::Direct(address)) = route {
+        return Err(cannot_run(&command(address).exec()));
     }
     let program = start_relay(session, name).await?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
@@ -104,11 +118,11 @@ pub async fn ssh(session: &Session, args: &SshArgs) -> Result<()> {
     }
 }
 
-/// Whether the arguments start with options that name the user.
-fn has_login_option(arguments: &[String]) -> bool {
+/// Whether the arguments start with options, of which one is `option`.
+fn has_option(arguments: &[String], option: &str) -> bool {
     let mut follows_option = false;
     for argument in arguments {
-        if argument.starts_with("-l") {
+        if argument.starts_with(option) {
             return true;
         }
         let is_option = argument.starts_with('-');
@@ -130,31 +144,36 @@ fn default_user(vm: &Object<Vm>) -> &'static str {
     user_of(&os).or_else(|| user_of(&image)).map_or("root", |(_, user)| user)
 }
 
-async fn is_on_this_machine(session: &Session, vm: &Object<Vm>) -> Result<bool> {
-    let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
-    let Some(node) = node.filter(|_| session.client.is_local()) else { return Ok(false) };
-    Ok(session.client.get("/v1/system").await?["node"] == node.as_str())
+/// How the guest's SSH server is reached.
+enum Route {
+    Direct(SocketAddr),
+    Tunnel,
 }
 
-/// The addresses at which the guest's SSH server may be reachable: forwarded ports, then bridges.
-fn addresses(vm: &Object<Vm>, is_local: bool) -> Vec<SocketAddr> {
-    let ports = vm.spec.nics.iter().flatten().flat_map(|nic| &nic.ports);
-    let ports = ports.filter(|port| port.guest == SSH_PORT && port.protocol == Protocol::Tcp);
-    let forwarded = ports.map(|port| {
-        let address = match port.address {
-            IpAddr::V4(any) if any.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(any) if any.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-            address => address,
-        };
-        SocketAddr::new(address, port.host)
-    });
-    // The agent does not say which NIC has an address, and user networks are unreachable.
-    let bridged = vm.status.runtime.iter().filter(|runtime| {
-        !runtime.nics.is_empty() && runtime.nics.iter().all(|nic| nic.bridge.is_some())
-    });
-    let bridged = bridged.filter_map(|runtime| runtime.agent.as_ref()?.addresses.first());
-    let bridged = bridged.filter_map(|text| Some(SocketAddr::new(text.parse().ok()?, SSH_PORT)));
-    forwarded.filter(|address| is_local || !address.ip().is_loopback()).chain(bridged).collect()
+/// `None` if the server does not greet yet.
+async fn find_route(session: &Session, viewpoint: &Viewpoint, vm: &Object<Vm>) -> Option<Route> {
+    if vm.status.state != VmState::Running {
+        return None;
+    }
+    for address in viewpoint.ssh_addresses(vm) {
+        // QEMU accepts a forwarded connection whether or not the guest does.
+        let greeting = async { TcpStream::connect(address).await?.read_u8().await };
+        if let Ok(Ok(_)) = tokio::time::timeout(CONNECT_TIMEOUT, greeting).await {
+            return Some(Route::Direct(address));
+        }
+    }
+    let can_tunnel = boot_wait::has_agent(vm) || vm.spec.driver.is_container();
+    (can_tunnel && !is_tunnel_refused(session, vm.name()).await).then_some(Route::Tunnel)
+}
+
+/// Whether the relay starts, but finds no server. The guest agent often runs before that does.
+async fn is_tunnel_refused(session: &Session, name: &str) -> bool {
+    let Ok(program) = start_relay(session, name).await else { return false };
+    // An error is the only way to end the relay early.
+    let greeted = async |stream, _| if stream == STDERR { Ok(()) } else { Err(Failure::silent(0)) };
+    let (_open_input, input) = mpsc::channel(1);
+    let relay = program.relay(input, mpsc::channel(1).1, greeted);
+    matches!(tokio::time::timeout(TUNNEL_TIMEOUT, relay).await, Ok(Ok(code)) if code != NOT_FOUND_CODE)
 }
 
 async fn start_relay(session: &Session, name: &str) -> Result<RemoteProgram> {
@@ -168,7 +187,7 @@ async fn start_relay(session: &Session, name: &str) -> Result<RemoteProgram> {
         };
     Err(Failure::unreachable(format!("VM \"{name}\" has no reachable SSH port, and {reason}"))
         .hint(format!(
-            "wait for the boot, or forward a port: `novacron set {name} --port 2222:22`"
+            "check that its SSH server runs, or forward a port: `novacron set {name} --port 2222:22`"
         )))
 }
 
@@ -208,7 +227,7 @@ mod tests {
     #[test]
     fn an_option_of_the_remote_command_is_not_a_login_name() {
         let has =
-            |line: &str| has_login_option(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+            |line: &str| has_option(&line.split(' ').map(str::to_owned).collect::<Vec<_>>(), "-l");
         assert!(has("-l ana") && has("-i key -v -lana uptime"));
         assert!(!has("ls -l") && !has("-v ls -l") && !has("-i key ls -l"));
     }

@@ -54,7 +54,7 @@ impl RouteArgs {
         }
         let is_same = |it: &Value| ["host", "path", "headers"].iter().all(|f| it[*f] == route[*f]);
         let entry = (!self.remove).then(|| route.clone());
-        let modify = |spec: &mut Value| replace_entry(spec, "routes", is_same, entry);
+        let modify = |spec: &mut Value| replace_entry(&self.name, spec, "routes", is_same, entry);
         change(session, &self.name, &LabelArgs::default(), &self.wait, modify).await
     }
 }
@@ -82,7 +82,7 @@ impl DenyArgs {
         put(&mut denied, "until", self.duration.map(|it| now().plus(it).to_string()));
         let is_same = |it: &Value| it["source"] == self.source;
         let entry = (!self.remove).then_some(denied);
-        let modify = |spec: &mut Value| replace_entry(spec, "deny", is_same, entry);
+        let modify = |spec: &mut Value| replace_entry(&self.name, spec, "deny", is_same, entry);
         change(session, &self.name, &LabelArgs::default(), &self.wait, modify).await
     }
 }
@@ -105,13 +105,14 @@ impl AllowArgs {
     pub(super) async fn run(self, session: &Session) -> Result<()> {
         let is_same = |it: &Value| *it == self.source;
         let entry = (!self.remove).then(|| json!(self.source));
-        let modify = |spec: &mut Value| replace_entry(spec, "allow", is_same, entry);
+        let modify = |spec: &mut Value| replace_entry(&self.name, spec, "allow", is_same, entry);
         change(session, &self.name, &LabelArgs::default(), &self.wait, modify).await
     }
 }
 
 /// Replaces or appends an entry of a list in the spec. Without an entry, removes the existing one.
 fn replace_entry(
+    balancer: &str,
     spec: &mut Value,
     list: &str,
     is_same: impl Fn(&Value) -> bool,
@@ -124,7 +125,7 @@ fn replace_entry(
         (Some(index), None) => drop(entries.remove(index)),
         (None, None) => {
             return Err(Failure::new(NOT_FOUND, format!("spec.{list} has no such entry"))
-                .hint("`novacron lb show` lists the entries"));
+                .hint(format!("`novacron lb show {balancer}` lists the entries")));
         }
     }
     spec[list] = entries.into();

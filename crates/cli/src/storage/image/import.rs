@@ -114,7 +114,7 @@ pub async fn import_vm_export(
     let Some(machine) = image.status.content.and_then(|content| content.machine) else {
         let message =
             format!("{source} contains no VM; it was imported as {}", NOUN.display_name(&name));
-        let hint = format!("`novacron launch {name} VM` creates a VM from it");
+        let hint = format!("`novacron launch {name} {name}` creates a VM from it");
         return Err(Failure::failed(message).hint(hint));
     };
     Ok((name, machine))
