@@ -116,7 +116,7 @@ export async function unlockUser(user: User): Promise<void> {
   cacheObject('user', await request<User>('POST', `${objectPath('user', '', user.meta.name)}/unlock`, { body: {} }))
 }
 
-/** Creates a join token with a random name. Its secret is passed to `novacron server --join`. */
+/** Creates a join token with a random name. Its secret is passed to `novacron cluster join`. */
 export function createJoinToken(spec: JoinTokenSpec): Promise<NewJoinToken> {
   const name = `join-${crypto.randomUUID().slice(0, 8)}`
   return request<NewJoinToken>('POST', '/v1/join-tokens', { body: { meta: { name }, spec } })

@@ -4053,7 +4053,7 @@ export interface paths {
         };
         /**
          * Downloads a backup of the cluster state, including the data key.
-         * @description One checksummed, versioned file for `novacron state restore`. Keep it safe.
+         * @description One checksummed, versioned file for `novacron state restore FILE`. Keep it safe.
          */
         get: operations["back_up_state"];
         put?: never;
@@ -6762,6 +6762,14 @@ export interface components {
             os?: string;
             version: string;
         };
+        /** @description An installation of the guest agent that has not finished. */
+        GuestAgentInstallation: {
+            /** @description The package manager's error in the last attempt. */
+            error?: string | null;
+            state: components["schemas"]["GuestAgentInstallationState"];
+        };
+        /** @enum {string} */
+        GuestAgentInstallationState: "installing" | "retrying";
         /**
          * @description How the first boot sets up qemu-guest-agent.
          * @enum {string}
@@ -8024,10 +8032,17 @@ export interface components {
         };
         /** @description Whether NICs can be plugged into the network on a node. */
         NetworkNode: {
+            /**
+             * Format: int32
+             * @description For kind `managed`: the largest MTU that the node's links allow.
+             */
+            max_mtu?: number | null;
             node: components["schemas"]["Name"];
             ready: boolean;
-            /** @description Why the network is not ready. */
+            /** @description Why the network is not ready or, if it is, what does not work for its guests. */
             reason?: string | null;
+            /** @description What limits the guests although the network works, such as an overlapping subnet. */
+            warnings?: string[];
         };
         NetworkPage: {
             items: components["schemas"]["Network"][];
@@ -8067,7 +8082,8 @@ export interface components {
             kind?: components["schemas"]["NetworkKind"];
             /**
              * Format: int32
-             * @description For kind `managed`: 50 bytes less than the MTU between the nodes. Defaults to 1450.
+             * @description For kind `managed`: the guests' MTU. Defaults to the largest that the nodes' links allow, up
+             *     to 1450.
              */
             mtu?: number | null;
             /** @description For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's. */
@@ -8091,9 +8107,14 @@ export interface components {
             vlan?: (number | null) | null;
         };
         /** @enum {string} */
-        NetworkState: "pending" | "ready" | "failed";
+        NetworkState: "pending" | "ready" | "degraded" | "failed";
         NetworkStatus: {
             gateway?: components["schemas"]["NetworkGateway"] | null;
+            /**
+             * Format: int32
+             * @description For kind `managed`: the MTU in effect. Writer: the network's planner.
+             */
+            mtu?: number | null;
             /**
              * @description One section per node that has checked the network, except for kind `user`. Writer: that
              *     node's agent.
@@ -9328,12 +9349,14 @@ export interface components {
             spec: components["schemas"]["RepositorySpec"];
             status: components["schemas"]["RepositoryStatus"];
         };
-        /** @description The result of opening a repository. */
+        /** @description The result of checking a repository. */
         RepositoryCheck: {
             error?: components["schemas"]["Error"] | null;
             /** Format: int64 */
             generation: number;
             node: components["schemas"]["Name"];
+            succeeded_at?: components["schemas"]["Time"] | null;
+            write_error?: components["schemas"]["Error"] | null;
         };
         RepositoryDraft: {
             meta: components["schemas"]["DraftMeta"];
@@ -9463,6 +9486,7 @@ export interface components {
         /** @description Writer: the agent of the VM's node. */
         Runtime: {
             agent?: components["schemas"]["GuestAgent"] | null;
+            agent_installation?: components["schemas"]["GuestAgentInstallation"] | null;
             /** @description Media and port forward changes that were started and are not known to have completed. */
             begun?: components["schemas"]["BegunChange"][];
             /** @description Completed requests; compare with `orders`. */
@@ -11146,6 +11170,8 @@ export interface components {
             arrival?: components["schemas"]["MigrationSide"] | null;
             away?: components["schemas"]["Away"] | null;
             departure?: components["schemas"]["MigrationSide"] | null;
+            /** @description The addresses at which the VM's node reaches its NICs on managed networks. Derived when read. */
+            host_addresses?: string[];
             /** @description Nodes that still have to clean up after a migration of this VM. */
             left?: components["schemas"]["Left"][];
             migration?: components["schemas"]["Migration"] | null;
@@ -11154,6 +11180,11 @@ export interface components {
             /** @description Derived: spec changes that take effect at the next start. */
             pending?: components["schemas"]["Pending"][];
             placement?: components["schemas"]["Placement"] | null;
+            /**
+             * @description Those of `addresses` that are on managed networks, and so do not answer from outside.
+             *     Derived when read.
+             */
+            private_addresses?: string[];
             /** @description Explains the state, if needed. */
             reason?: string | null;
             relocation?: components["schemas"]["Relocation"] | null;

@@ -50,7 +50,7 @@ export function AddNode({ onClose }: { onClose: () => void }) {
 }
 
 function JoinLine({ token, onClose }: { token: NewJoinToken; onClose: () => void }) {
-  const line = `novacron server --join ${token.secret}`
+  const line = `sudo novacron cluster join ${token.secret}`
   const { expires } = token.spec
   const uses = token.spec.uses ?? 1
   return (

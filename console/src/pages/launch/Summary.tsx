@@ -15,6 +15,8 @@ export function Summary({ form, image, hasDisk }: { form: LaunchForm; image: Ima
   const iso = image?.status.content?.kind === 'iso'
   const disk = form.whole ? machineDisks(image) : form.empty || iso ? (form.disk.trim() ? `${size(form.disk)}, empty` : 'none') : hasDisk ? size(form.disk) : 'none (boots from memory)'
   const access = [form.sshKey.trim() && 'ssh key', form.password && 'password', form.userData.trim() && 'cloud-init'].filter(Boolean).join(', ')
+  const fromCatalogue = image ? 'catalogue' in image.spec.source : form.image.includes('/')
+  const noAccess = fromCatalogue ? <span className="text-warn">no login: add a key or a password</span> : 'image default'
   const machine = [words(form.preset), FIRMWARES.find((item) => item.value === form.firmware)?.label, form.tpm && 'TPM'].filter(Boolean).join(', ')
   return (
     <>
@@ -25,7 +27,7 @@ export function Summary({ form, image, hasDisk }: { form: LaunchForm; image: Ima
           ['CPUs', form.cpus],
           ['Memory', size(form.memory)],
           ['Disk', disk],
-          ['Access', form.empty || iso ? 'serial console and screen' : access || 'image default'],
+          ['Access', form.empty || iso ? 'serial console and screen' : access || noAccess],
           ['Network', [form.network || 'user', form.ports.trim()].filter(Boolean).join(', ')],
           ['Machine', machine],
           ['Restart', words(form.restart)],

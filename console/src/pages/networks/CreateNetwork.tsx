@@ -51,7 +51,7 @@ export function CreateNetwork({ project, onClose }: { project: string; onClose: 
               <>
                 <TextField label="IPv4 subnet" placeholder="10.10.0.0/24" hint="From /16 to /29. Other networks may use the same addresses" {...field('subnet')} />
                 <TextField label="IPv6 subnet" placeholder="fd10::/64" hint="Optional" {...field('subnet6')} />
-                <TextField label="MTU" placeholder="1450" inputMode="numeric" hint="50 bytes less than the MTU between the nodes" {...field('mtu')} />
+                <TextField label="MTU" placeholder="automatic" inputMode="numeric" hint="By default the largest that the nodes’ links allow, up to 1450" {...field('mtu')} />
               </>
             )}
             {form.kind === 'bridge' && (

@@ -21,16 +21,18 @@ function nicsOn(network: Network, vms: Vm[]): number {
   return vms.flatMap((vm) => vm.spec.nics ?? []).filter((nic) => (nic.network ?? DEFAULT_NAME) === network.meta.name).length
 }
 
-/** How many reporting nodes can use the network, and why the first other one cannot. */
+/** How many reporting nodes can use the network, and the first problem or warning. */
 function NodesReady({ network }: { network: Network }) {
   const { nodes, reason } = network.status
   if (network.spec.kind === 'user') return 'all'
-  const ready = nodes.filter((node) => node.ready).length
-  const missing = nodes.filter((node) => !node.ready).map((node) => node.reason ?? node.node)
+  const ready = nodes.filter((node) => node.ready && !node.reason).length
+  // The server omits an empty list of warnings.
+  const findings = nodes.flatMap((node: Partial<(typeof nodes)[number]>) => [...(node.reason ? [node.reason] : []), ...(node.warnings ?? [])])
+  const shown = reason ?? findings[0]
   return (
-    <span title={missing.join('\n') || undefined}>
+    <span title={findings.join('\n') || undefined}>
       {ready} of {nodes.length}
-      {reason && <span className="text-warn"> · {reason}</span>}
+      {shown && <span className="text-warn"> · {shown}</span>}
     </span>
   )
 }

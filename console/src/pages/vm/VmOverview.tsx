@@ -10,7 +10,7 @@ import { DetailList, Panel } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { newestFirst } from '../../app/frame/drawerTasks'
 import { taskMark, took } from '../tasks/parts'
-import { addressText, connectLines } from './connect'
+import { addressText, connectLines, guestText } from './connect'
 import { driverOf, imageOf } from './driver'
 import { Notes } from './Notes'
 import { RemoteDevices } from './RemoteDevices'
@@ -39,13 +39,12 @@ const LOCAL_ONLY = ['Image', 'Guest', 'Uptime', 'Restart']
 function DetailsPanel({ vm }: { vm: Vm }) {
   const now = useNow()
   const { runtime } = vm.status
-  const agent = runtime?.agent
   const up = runtime?.started && ['running', 'paused', 'stopping'].includes(vm.status.state)
   const details: [string, React.ReactNode][] = [
     ['CPUs', vm.spec.cpus],
     ['Memory', bytes(vm.spec.memory)],
     ['Image', imageOf(vm) ?? '–'],
-    ['Guest', agent ? [agent.os, agent.hostname].filter(Boolean).join(', ') || 'agent connected' : 'no guest agent'],
+    ['Guest', guestText(vm)],
     ['Guest addresses', addressText(vm)],
     ['Uptime', up && runtime.started ? span(now - Date.parse(runtime.started)) : '–'],
     ['Restart', words(vm.spec.restart)],

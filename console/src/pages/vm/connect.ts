@@ -11,6 +11,10 @@ export interface ConnectLine {
 export function connectLines(vm: Vm, here: string): ConnectLine[] {
   const ports = (vm.spec.nics ?? []).flatMap((nic) => nic.ports)
   const lines: ConnectLine[] = []
+  const { cloud_init: cloudInit } = vm.spec
+  if (cloudInit?.ssh_keys.length) lines.push({ label: 'SSH, from anywhere', text: `novacron ssh ${vm.meta.name}` })
+  for (const address of optional(vm).host_addresses ?? [])
+    lines.push({ label: `Address from node ${vm.status.placement?.node ?? ''}`, text: address })
   for (const port of ports) {
     if (port.guest === 22 && port.protocol !== 'udp')
       lines.push({ label: `Host port ${port.host} forwards to SSH`, text: `ssh -p ${port.host} ${userOf(vm)}@${hostOf(port, here)}` })
@@ -21,10 +25,12 @@ export function connectLines(vm: Vm, here: string): ConnectLine[] {
   // The agent does not report which NIC has an address, so offer SSH only if all NICs are bridged.
   const nics = vm.status.runtime?.nics ?? []
   const outside = nics.length > 0 && nics.every((nic) => nic.bridge)
-  for (const address of bridgedAddresses(vm))
+  for (const address of bridgedAddresses(vm).filter((address) => !isPrivate(vm, address)))
     if (outside && !address.startsWith('fe80:')) lines.push({ label: 'Bridged address', text: `ssh ${userOf(vm)}@${address}` })
     else lines.push({ label: 'Guest address', text: address })
-  if (supports(vm, 'console')) lines.push({ label: 'Serial console', text: `novacron console ${vm.meta.name}` })
+  // An image that installs its guest agent is a cloud image, whose passwords are locked.
+  const locked = installsAgent(vm) && !cloudInit?.password && !cloudInit?.user_data
+  if (supports(vm, 'console') && !locked) lines.push({ label: 'Serial console', text: `novacron console ${vm.meta.name}` })
   else if (supports(vm, 'exec')) lines.push({ label: 'Run a command', text: `novacron exec ${vm.meta.name} -- hostname` })
   return lines
 }
@@ -39,14 +45,34 @@ function bridgedAddresses(vm: Vm): string[] {
   return nics.every((nic) => nic.bridge) ? addresses : addresses.filter((address) => !USER_NETWORK.test(address))
 }
 
-/** The addresses of the VM's ports. The server omits an empty list. */
-const assignedAddresses = ({ status }: { status: Partial<Vm['status']> }): string[] => status.addresses ?? []
+/** The server omits empty lists. */
+const optional = (vm: Vm): Partial<Vm['status']> => vm.status
+
+/** The addresses of the VM's ports. */
+const assignedAddresses = (vm: Vm): string[] => optional(vm).addresses ?? []
+
+/** The VM's first address on a managed network, which answers only inside that network. */
+export const privateAddress = (vm: Vm): string | undefined => optional(vm).private_addresses?.[0]
+
+const isPrivate = (vm: Vm, address: string): boolean => optional(vm).private_addresses?.includes(address) === true
+
+const installsAgent = (vm: Vm): boolean => (vm.spec.cloud_init?.guest_agent ?? 'skip') !== 'skip'
+
+/** What the guest agent reports, or how far its installation is. */
+export function guestText(vm: Vm): string {
+  const { agent, agent_installation: installation } = vm.status.runtime ?? {}
+  if (agent) return [agent.os, agent.hostname].filter(Boolean).join(', ') || 'agent connected'
+  if (installation?.state === 'retrying') return `installing the guest agent failed and is retried: ${installation.error ?? ''}`
+  if (installation) return 'installing the guest agent'
+  return installsAgent(vm) && vm.status.state === 'running' ? 'waiting for the guest agent' : 'no guest agent'
+}
 
 /** Where the VM is reachable from outside: its addresses on bridges, then its forwarded ports as `host:port`. */
 export function endpoints(vm: Vm, here: string): string[] {
   const ports = (vm.spec.nics ?? []).flatMap((nic) => nic.ports)
   const assigned = assignedAddresses(vm)
-  return [...(assigned.length > 0 ? assigned : bridgedAddresses(vm)), ...ports.map((port) => `${bracketed(hostOf(port, here))}:${port.host}${port.protocol === 'udp' ? '/udp' : ''}`)]
+  const own = assigned.length > 0 ? assigned : bridgedAddresses(vm)
+  return [...own.filter((address) => !isPrivate(vm, address)), ...ports.map((port) => `${bracketed(hostOf(port, here))}:${port.host}${port.protocol === 'udp' ? '/udp' : ''}`)]
 }
 
 export const UNKNOWN_ADDRESS = 'unknown (no guest agent)'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Vm } from '../../api/types'
-import { addressText, connectLines, endpoints } from './connect'
+import { addressText, connectLines, endpoints, guestText } from './connect'
 
 test('forwarded ports become lines to connect with', () => {
   const vm = {
@@ -32,4 +32,18 @@ test('a VM on a user network shows its forwarded port, not 10.0.2.15', () => {
   expect(endpoints(vm([{}], ['10.0.2.15', 'fe80::1']), 'tower')).toEqual(['127.0.0.1:8080'])
   expect(endpoints(vm([{}, { bridge: 'br0' }], ['10.0.2.15', '192.0.2.7']), 'tower')).toEqual(['192.0.2.7', '127.0.0.1:8080'])
   expect(endpoints(vm([{ bridge: 'br0' }], ['10.0.2.15']), 'tower')[0], 'a LAN may use the same range').toBe('10.0.2.15')
+})
+
+test('a cloud image on a managed network is offered ways in that work', () => {
+  const vm = {
+    meta: { name: 'web' },
+    spec: { cloud_init: { ssh_keys: ['ssh-ed25519 AAAA'], guest_agent: 'install' } },
+    status: {
+      state: 'running', placement: { node: 'n1' }, addresses: ['10.203.13.63'], private_addresses: ['10.203.13.63'], host_addresses: ['240.1.13.63'],
+      runtime: { nics: [], agent_installation: { state: 'retrying', error: 'E: no mirror' } },
+    },
+  } as unknown as Vm
+  expect(endpoints(vm, 'tower')).toEqual([])
+  expect(connectLines(vm, 'tower').map((line) => line.text)).toEqual(['novacron ssh web', '240.1.13.63', 'novacron exec web -- hostname'])
+  expect(guestText(vm)).toBe('installing the guest agent failed and is retried: E: no mirror')
 })

@@ -8,7 +8,7 @@ import { VmCpu, VmMemory } from '../../components/metrics/VmCells'
 import { StateMark } from '../../components/StateMark'
 import { urgency, verbsFor } from '../../components/state'
 import type { Column } from '../../components/table/columns'
-import { addressUnknown, endpoints, UNKNOWN_ADDRESS } from '../vm/connect'
+import { addressUnknown, endpoints, privateAddress, UNKNOWN_ADDRESS } from '../vm/connect'
 import { driverOf, imageOf, supports } from '../vm/driver'
 import { runVerb } from './actions'
 import { VmMenu } from './VmMenu'
@@ -29,7 +29,7 @@ function vmAddresses(vm: Vm): string[] {
 export function vmTexts(vm: Vm): string[] {
   return [
     vm.status.state, vm.status.placement?.node ?? '', imageOf(vm) ?? '', driverOf(vm), vm.status.runtime?.agent?.os ?? '',
-    ...vmAddresses(vm), ...vmPorts(vm).map(portText), ...endpoints(vm, location.hostname),
+    ...vmAddresses(vm), privateAddress(vm) ?? '', ...vmPorts(vm).map(portText), ...endpoints(vm, location.hostname),
   ]
 }
 
@@ -54,6 +54,14 @@ function NameCell({ vm }: { vm: Vm }) {
 
 function AddressCell({ vm }: { vm: Vm }) {
   const [first, ...rest] = endpoints(vm, location.hostname)
+  const inside = privateAddress(vm)
+  if (!first && inside) {
+    return (
+      <span title="This address answers only inside its network. The VM’s page shows how to connect">
+        {inside} <span className="text-dim">private</span>
+      </span>
+    )
+  }
   if (!first) {
     return addressUnknown(vm) ? <span className="text-dim" title={UNKNOWN_ADDRESS}>{UNKNOWN_ADDRESS}</span> : <Dash />
   }
