@@ -1,6 +1,7 @@
-//! Installation, packages, upgrades and compatibility with the last release.
+//! Installation, packages, upgrades and compatibility with the releases.
 
 pub mod compatibility;
+pub mod first_run;
 pub mod install;
 pub mod interface;
 pub mod package;

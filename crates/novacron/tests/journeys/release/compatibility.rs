@@ -228,7 +228,7 @@ fn assert_contains(actual: &Value, expected: &Value, path: &str) {
         }
         // jq writes 200.0 as 200.
         Value::Number(number) if actual.is_f64() => {
-            assert_eq!(actual.as_f64(), number.as_f64(), "{path}")
+            assert_eq!(actual.as_f64(), number.as_f64(), "{path}");
         }
         _ => assert_eq!(actual, expected, "{path}"),
     }

@@ -16,9 +16,9 @@ const NODES: [&str; 3] = ["a", "b", "c"];
 
 fn binary_of(release: Release) -> PathBuf {
     let mut build = Command::new(checkout().join("setup/previous-release"));
-    let built = build.arg(release.0).output().unwrap();
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    String::from_utf8(built.stdout).unwrap().trim_end().into()
+    let output = build.arg(release.0).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().trim_end().into()
 }
 
 fn check_recorded_interface(release: Release) {
