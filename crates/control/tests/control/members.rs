@@ -375,7 +375,7 @@ fn last_voter_cannot_be_demoted_or_removed() {
     }
     world.set::<Member>("n3", &json!({"role": "witness"})).unwrap();
     let direct = world.create::<Member>("n9", json!({"number": 9}));
-    expect![[r#"unsupported members cannot be created directly; run `novacron cluster token create`, then `novacron server --join`"#]].assert_eq(&error_text(direct));
+    expect![[r#"unsupported members cannot be created directly; run `novacron cluster token create`, then `novacron cluster join TOKEN` on the new host"#]].assert_eq(&error_text(direct));
 }
 
 #[test]
