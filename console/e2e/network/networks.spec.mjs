@@ -36,6 +36,7 @@ test('a bridged network shows on how many nodes it is ready, and why not on the 
   await (await cell('user', 'Nodes ready')).filter({ hasText: /^all$/ }).waitFor()
   await createNetwork('lab', 'br9')
   await (await cell('lab', 'Nodes ready')).filter({ hasText: '0 of 2 · bridge "br9" does not exist on node "n1"' }).waitFor()
+  assert.equal(await page.getByRole('list', { name: 'Problems and warnings' }).innerText(), 'lab: bridge "br9" does not exist on node "n1"')
 })
 
 test('an invalid bridge name is reported at its field', async () => {

@@ -30,6 +30,8 @@ export interface ListPageProps<T extends AnyObject> {
   where?: (row: T, state: ListState) => boolean
   sort?: string
   actions?: ReactNode
+  /** Shown above the list. */
+  notice?: ReactNode
   toolbar?: (state: ListState) => ReactNode
   empty: ReactNode
   /** Shown while rows are selected. */
@@ -48,6 +50,7 @@ export function ListPage<T extends AnyObject>(props: ListPageProps<T>) {
         {(list) => (
           <>
             <UnreadableObjects objects={list.unreadable ?? []} />
+            {props.notice}
             {list.items.length === 0 ? props.empty : <List {...props} items={list.items} />}
           </>
         )}

@@ -21,14 +21,36 @@ function nicsOn(network: Network, vms: Vm[]): number {
   return vms.flatMap((vm) => vm.spec.nics ?? []).filter((nic) => (nic.network ?? DEFAULT_NAME) === network.meta.name).length
 }
 
+/** The network's problems, and then its warnings. */
+function findingsOf({ status }: Network): string[] {
+  // The server omits an empty list of warnings.
+  const warnings = status.nodes.flatMap((node: Partial<(typeof status.nodes)[number]>) => node.warnings ?? [])
+  const reasons = [status.reason, ...status.nodes.map((node) => node.reason)].flatMap((reason) => reason ?? [])
+  return [...new Set([...reasons, ...warnings])]
+}
+
+/** The first finding of each network, which its table cell is too narrow for. */
+function Findings({ networks }: { networks: Network[] }) {
+  const affected = networks.filter((network) => findingsOf(network).length > 0)
+  if (affected.length === 0) return null
+  return (
+    <ul className="mb-3 max-h-40 shrink-0 overflow-y-auto rounded border border-line px-3 py-2" aria-label="Problems and warnings">
+      {affected.map((network) => (
+        <li key={network.meta.uid}>
+          {network.meta.name}: <span className="text-warn">{findingsOf(network)[0]}</span>
+        </li>
+      ))}
+    </ul>
+  )
+}
+
 /** How many reporting nodes can use the network, and the first problem or warning. */
 function NodesReady({ network }: { network: Network }) {
-  const { nodes, reason } = network.status
+  const { nodes } = network.status
   if (network.spec.kind === 'user') return 'all'
   const ready = nodes.filter((node) => node.ready && !node.reason).length
-  // The server omits an empty list of warnings.
-  const findings = nodes.flatMap((node: Partial<(typeof nodes)[number]>) => [...(node.reason ? [node.reason] : []), ...(node.warnings ?? [])])
-  const shown = reason ?? findings[0]
+  const findings = findingsOf(network)
+  const [shown] = findings
   return (
     <span title={findings.join('\n') || undefined}>
       {ready} of {nodes.length}
@@ -62,6 +84,7 @@ function columns(vms: Vm[]): Column<Network>[] {
 export function NetworksPage() {
   const project = useProject()
   const vms = useList('vm', project).data?.items ?? []
+  const networks = useList('network', project)
   const [creating, setCreating] = useState(false)
   const create = (
     <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
@@ -71,7 +94,8 @@ export function NetworksPage() {
   return (
     <>
       <ListPage
-        title="Networks" id="networks" query={useList('network', project)} columns={columns(vms)} actions={create}
+        title="Networks" id="networks" query={networks} columns={columns(vms)} actions={create}
+        notice={<Findings networks={networks.data?.items ?? []} />}
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('network', row))} onDone={clear} />}
         selectable={(network) => network.meta.name !== DEFAULT_NAME}
         signature={(network) => `${network.status.state} ${network.status.reason ?? ''}`}

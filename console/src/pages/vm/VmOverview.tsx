@@ -16,10 +16,11 @@ import { Notes } from './Notes'
 import { RemoteDevices } from './RemoteDevices'
 
 export function VmOverview({ vm }: { vm: Vm }) {
+  const hasOnlyUserNetwork = (vm.spec.nics ?? []).every((nic) => (nic.network ?? 'user') === 'user')
   return (
     <div className="grid gap-4 lg:grid-cols-2">
       <MetricCharts
-        path={`/v1/projects/${vm.meta.project ?? 'default'}/vms/${vm.meta.name}`} unknown={UNKNOWN}
+        path={`/v1/projects/${vm.meta.project ?? 'default'}/vms/${vm.meta.name}`} unknown={hasOnlyUserNetwork ? UNKNOWN : {}}
         dashboard={`/p/${vm.meta.project ?? 'default'}/dashboards/vm?vm=${vm.meta.name}`}
       />
       <DetailsPanel vm={vm} />
