@@ -17,6 +17,8 @@ apt_get --download-only -o Dir::Cache::archives="$work/mirror" install qemu-gues
 (cd "$work/mirror" && rm -rf partial lock && dpkg-scanpackages . > Packages)
 chown -R --reference="$work" "$work/mirror"
 echo 'deb [trusted=yes] http://mirror.test/ ./' > "$root/etc/apt/sources.list"
+# It runs under KVM on emulated CPUs, where a kernel that uses two can reset without a message.
+sed -i 's/ quiet$/ quiet nr_cpus=1/' "$root/boot/grub/grub.cfg"
 "#,
     ..Variant::GUEST
 };
