@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::events::CONTROL;
 use crate::monitoring::built_in;
 
-/// Kinds that the server maintains, whoever's request has led to them.
+/// Kinds that the server manages, even if a user's request created the object.
 const DERIVED: [KindId; 6] =
     [KindId::Task, KindId::Alert, KindId::Node, KindId::Member, KindId::Port, KindId::Model];
 
