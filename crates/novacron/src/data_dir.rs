@@ -11,6 +11,8 @@ use rustix::fs::{FlockOperation, flock};
 /// Number of lock attempts, `LOCK_RETRY_DELAY` apart, before the directory counts as in use.
 const LOCK_ATTEMPTS: u32 = 20;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
+/// Holds the version that created the directory. Releases up to 0.2.0 did not write it.
+const CREATOR_FILE: &str = "created-by";
 
 /// A data directory that this process owns until it is dropped.
 #[derive(Debug)]
@@ -27,14 +29,19 @@ impl DataDir {
             .mode(0o700)
             .create(path)
             .with_context(|| format!("cannot create the data directory {}", path.display()))?;
+        let cannot_write = || format!("cannot write in the data directory {}", path.display());
         let lock_path = path.join("lock");
+        if !lock_path.exists() && !path.join("store").exists() {
+            let version = concat!(env!("CARGO_PKG_VERSION"), "\n");
+            fs::write(path.join(CREATOR_FILE), version).with_context(cannot_write)?;
+        }
         let lock = OpenOptions::new()
             .create(true)
             .truncate(false)
             .write(true)
             .mode(0o600)
             .open(&lock_path)
-            .with_context(|| format!("cannot write in the data directory {}", path.display()))?;
+            .with_context(cannot_write)?;
         if !try_lock(&lock, FlockOperation::NonBlockingLockExclusive) {
             bail!(
                 "the data directory {} is in use by another novacron; stop it first, \
@@ -65,6 +72,12 @@ fn try_lock(lock: &File, operation: FlockOperation) -> bool {
 pub fn in_use(path: &Path) -> bool {
     let lock = File::open(path.join("lock"));
     lock.is_ok_and(|lock| !try_lock(&lock, FlockOperation::NonBlockingLockShared))
+}
+
+/// Whether release 0.2.0 or an earlier one created the directory. Such an installation keeps the
+/// defaults of those releases.
+pub fn is_from_0_2(path: &Path) -> bool {
+    path.join("store").exists() && !path.join(CREATOR_FILE).exists()
 }
 
 #[cfg(test)]

@@ -41,10 +41,10 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
         own_users: config.qemu.own_users,
         qemu_img: "qemu-img".into(),
         listen: if running { Vec::new() } else { vec![config.api.listen] },
-        data_dir,
+        data_dir: data_dir.clone(),
     })
     .await;
-    findings.extend(crate::network::findings(&config));
+    findings.extend(crate::network::findings(&config, &data_dir));
     crate::xen::update_findings(&config.xen, &mut findings).await;
     crate::drivers::update_findings(&config, &mut findings).await;
     if let Err(error) = print_findings(globals.output, &findings) {

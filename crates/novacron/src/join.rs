@@ -71,7 +71,7 @@ async fn join(config: &Config, data: &Path, token: &JoinString) -> Result<Name> 
     novacron_cluster::check_unused(data.path()).await?;
     // Before the commit point, so that starting the daemon is all that remains after it.
     let port = config.cluster.listen.port();
-    let opened = if config.network.manage_firewall {
+    let opened = if config.network.manages_firewall(data.path()) {
         cluster_port::open(data.path(), port)?
     } else {
         Vec::new()

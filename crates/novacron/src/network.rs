@@ -1,5 +1,7 @@
 //! The `[network]` settings, the network driver of this host, and its part of `doctor`.
 
+use std::path::Path;
+
 use anyhow::{Context, Result};
 use novacron_cluster::{clock, identity};
 use novacron_driver_qemu::doctor::{Finding, Verdict};
@@ -10,26 +12,24 @@ use novacron_store::Store;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
-use crate::data_dir::DataDir;
+use crate::data_dir::{self, DataDir};
 
-#[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Settings {
     /// Guests of organizations may reach the node's loopback addresses through `user` networks.
     pub allow_loopback: bool,
     /// The subnet of the managed network that a new installation gets as its default.
     pub default_subnet: Option<Cidr>,
-    /// Add the rules that NovaCron needs to ufw and firewalld.
-    pub manage_firewall: bool,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self { allow_loopback: false, default_subnet: None, manage_firewall: true }
-    }
+    /// Add the rules that NovaCron needs to ufw and firewalld. Default: on new installations.
+    pub manage_firewall: Option<bool>,
 }
 
 impl Settings {
+    pub fn manages_firewall(&self, data_dir: &Path) -> bool {
+        self.manage_firewall.unwrap_or_else(|| !data_dir::is_from_0_2(data_dir))
+    }
+
     pub fn check(&self) -> Result<()> {
         let Some(subnet) = self.default_subnet else { return Ok(()) };
         let (kind, subnet) = (NetworkKind::Managed, Some(subnet));
@@ -57,7 +57,7 @@ pub fn driver(
     let options = HostOptions {
         guest_user,
         block_loopback: block_loopback && can_filter,
-        manage_firewall: config.network.manage_firewall,
+        manage_firewall: config.network.manages_firewall(data.path()),
     };
     LinuxNetworks::new(data.path(), options)
 }
@@ -77,7 +77,7 @@ pub async fn create_default(settings: &Settings, store: &dyn Store) -> Result<()
 }
 
 /// Whether managed networks work on this host, and which other firewalls are in their way.
-pub fn findings(config: &Config) -> Vec<Finding> {
+pub fn findings(config: &Config, data_dir: &Path) -> Vec<Finding> {
     let ok = |check, sentence, todo| Finding { check, verdict: Verdict::Ok, sentence, todo };
     let warning = |check, sentence, todo| Finding { check, verdict: Verdict::Warn, sentence, todo };
     let mut findings = Vec::new();
@@ -91,7 +91,7 @@ pub fn findings(config: &Config) -> Vec<Finding> {
         findings.push(warning("networks", error.message, error.hint));
         return findings;
     }
-    let obstacles = firewall::find_obstacles(config.network.manage_firewall).into_iter();
+    let obstacles = firewall::find_obstacles(config.network.manages_firewall(data_dir)).into_iter();
     findings.extend(obstacles.map(|found| warning("firewall", found.problem, Some(found.advice))));
     let overlap = config.network.default_subnet.and_then(|subnet| {
         let other = host_networks().into_iter().find(|other| other.overlaps(subnet))?;
@@ -105,4 +105,23 @@ pub fn findings(config: &Config) -> Vec<Finding> {
         None => ok("networks", "managed networks are available".to_owned(), None),
     });
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_upgraded_installation_keeps_its_firewall_until_the_setting_is_on() {
+        let [new, upgraded] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        std::fs::create_dir(upgraded.path().join("store")).unwrap();
+        for dir in [new.path(), upgraded.path()] {
+            DataDir::open(dir).unwrap();
+            std::fs::create_dir_all(dir.join("store")).unwrap();
+        }
+        assert!(Settings::default().manages_firewall(new.path()));
+        assert!(!Settings::default().manages_firewall(upgraded.path()));
+        let adopted = Settings { manage_firewall: Some(true), ..Settings::default() };
+        assert!(adopted.manages_firewall(upgraded.path()));
+    }
 }

@@ -44,7 +44,10 @@ fn unmanaged(firewall: Firewall) -> Obstacle {
         ],
     };
     let name = firewall.name();
-    let problem = format!("{name} needs rules for managed networks, and manage_firewall is off");
+    let problem = format!(
+        "{name} needs rules for managed networks, which the daemon adds only with \
+         `manage_firewall = true` under [network]"
+    );
     Obstacle { problem, advice: commands.join(" && ") }
 }
 

@@ -262,7 +262,8 @@ fn a_full_disk_leaves_no_partial_backup() {
 
     let refused = restore(&file, &disk.0, &[]);
     assert!(!refused.status.success(), "{refused:?}");
-    let left: Vec<_> = list_dir(&disk.0).into_iter().filter(|name| name != "lock").collect();
+    let mut left = list_dir(&disk.0);
+    left.retain(|name| name != "lock" && name != "created-by");
     assert_eq!(left, ["filler"]);
     daemon.stop();
 }
