@@ -19,8 +19,8 @@ export function restoreVm(vm: Vm, snapshot: string, stop: boolean): Promise<Task
 }
 
 /** Clones the VM as `name`, from its current disks or from `snapshot` (named without the VM prefix). */
-export function cloneVm(vm: Vm, name: string, snapshot: string | undefined, start: boolean): Promise<Task> {
-  return startTask(vm, 'clone', { name, snapshot, run: start ? 'running' : 'stopped' })
+export function cloneVm(vm: Vm, name: string, snapshot: string | undefined, start: boolean, noLabels: boolean): Promise<Task> {
+  return startTask(vm, 'clone', { name, snapshot, run: start ? 'running' : 'stopped', no_labels: noLabels })
 }
 
 /** Without `to`, the scheduler chooses the node. Without `pool`, disks move to pools of the same name. */

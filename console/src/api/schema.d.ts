@@ -1771,6 +1771,46 @@ export interface paths {
         patch: operations["patch_backup_policy"];
         trace?: never;
     };
+    "/v1/projects/{project}/backup-policies/{name}/preview-prune": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Lists the policy's backups with the rules that keep each. Changes nothing. */
+        post: operations["preview_prune_backup_policy"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/backup-policies/{name}/prune": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Deletes the expired backups now and prunes, without a new backup. */
+        post: operations["prune_backup_policy"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/backup-policies/{name}/run": {
         parameters: {
             query?: never;
@@ -1856,6 +1896,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/backups/{name}/pin": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Protects the backup and its copies from deletion. */
+        post: operations["pin_backup"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/backups/{name}/restore": {
         parameters: {
             query?: never;
@@ -1870,6 +1930,26 @@ export interface paths {
         put?: never;
         /** Restores the VM or one of its disks, as a copy or in place. */
         post: operations["restore_backup"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/backups/{name}/unpin": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Removes the pin from the backup and its copies. */
+        post: operations["unpin_backup"];
         delete?: never;
         options?: never;
         head?: never;
@@ -4339,7 +4419,7 @@ export interface components {
             second_factor?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "run" | "test" | "failover" | "move" | "archive" | "recall";
+        Action: "create" | "start" | "stop" | "restart" | "reset" | "pause" | "resume" | "delete" | "import" | "snapshot" | "restore" | "attach" | "detach" | "resize" | "migrate" | "drain" | "balance" | "train" | "backup" | "verify" | "prune" | "scan" | "sync" | "repair" | "pin" | "run" | "test" | "failover" | "move" | "archive" | "recall";
         AddressPool: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["AddressPoolSpec"];
@@ -4702,6 +4782,15 @@ export interface components {
          * @enum {string}
          */
         ArchiveStep: "failed" | "stored" | "released" | "discarded";
+        ArchiveVerification: {
+            /**
+             * Format: uuid
+             * @description The [`VolumeArchive::id`] of the archive that was read.
+             */
+            id: string;
+            intact: boolean;
+            verified_at: components["schemas"]["Time"];
+        };
         /** @description A device that is reserved for a VM. */
         AssignedDevice: {
             address: string;
@@ -4858,6 +4947,16 @@ export interface components {
              * @description Identifies the backup in the repository, on every cluster.
              */
             id: string;
+            /**
+             * @description It is the archive of a volume that the project does not have, or a copy of an archive.
+             *     `spec.vm` and `vm_uid` are then those of the volume.
+             */
+            is_archive?: boolean;
+            /**
+             * @description The ids of up to 8 earlier backups of the VM, those with the latest times. They order
+             *     backups whose times come from a wrong clock.
+             */
+            predecessors?: string[];
             /** @description Read from the disks. */
             read: components["schemas"]["Bytes"];
             /** @description Added to the repository, after deduplication and compression. */
@@ -4922,8 +5021,12 @@ export interface components {
             finished: components["schemas"]["Time"];
             /** @description Deleted by `prune`. */
             freed?: components["schemas"]["Bytes"];
+            /** @description The ids of the project's backups and archives that `scan` did not find. */
+            missing_backups?: string[];
             /** @description Marked by `prune`; a prune after the grace period deletes it. */
             pending?: components["schemas"]["Bytes"];
+            /** @description The ids of the backups that `sync` or `repair` made intact again. */
+            repaired_backups?: string[];
             /** @description Added to the repository by `sync`. */
             stored?: components["schemas"]["Bytes"];
             /** @description The space in use after `prune`, without `pending`. */
@@ -4932,6 +5035,11 @@ export interface components {
             verified?: components["schemas"]["Bytes"];
         };
         BackupJobSpec: {
+            /**
+             * @description For `prune`: go on although the repository lists no backup at all, and does not record that
+             *     they were deleted. Releases up to 0.2.0 did not record that.
+             */
+            allow_empty?: boolean;
             backup?: components["schemas"]["Name"] | null;
             bandwidth?: components["schemas"]["Bytes"] | null;
             from?: components["schemas"]["Name"] | null;
@@ -4976,10 +5084,11 @@ export interface components {
             key?: components["schemas"]["Secret"] | null;
         };
         BackupKeyStatus: {
+            data_kept_at?: components["schemas"]["Time"] | null;
             exported?: components["schemas"]["Time"] | null;
         };
         /** @enum {string} */
-        BackupOperation: "verify" | "prune" | "scan" | "sync";
+        BackupOperation: "verify" | "prune" | "scan" | "sync" | "repair";
         BackupPage: {
             items: components["schemas"]["Backup"][];
             /** @description Pass as `page_token` for the next page; absent on the last. */
@@ -4999,6 +5108,11 @@ export interface components {
                 } | null;
             };
             spec?: components["schemas"]["BackupSpecPatch"];
+        };
+        /** @description The state of a backup's pin in its repository. */
+        BackupPin: {
+            error?: components["schemas"]["Error"] | null;
+            stored: boolean;
         };
         BackupPolicy: {
             meta: components["schemas"]["Meta"];
@@ -5037,6 +5151,8 @@ export interface components {
             boot_test_interval?: components["schemas"]["Seconds"];
             /** @description How long a guest may take to boot. Defaults to 5 minutes. */
             boot_timeout?: components["schemas"]["Seconds"];
+            /** @description The disks with these names are left out of every VM. */
+            exclude_disks?: components["schemas"]["Name"][];
             /** @description Applies to each VM in each of the two repositories. */
             keep?: components["schemas"]["BackupRetention"];
             /** @description The backup key. The key `default` is generated on first use. */
@@ -5068,6 +5184,7 @@ export interface components {
             boot_test?: boolean | null;
             boot_test_interval?: components["schemas"]["Seconds"] | null;
             boot_timeout?: components["schemas"]["Seconds"] | null;
+            exclude_disks?: components["schemas"]["Name"][] | null;
             keep?: components["schemas"]["BackupRetentionPatch"] | null;
             key?: components["schemas"]["Name"] | null;
             overdue_after?: components["schemas"]["Seconds"] | null;
@@ -5088,6 +5205,7 @@ export interface components {
         /** @description Writer of all sections: the policy controller. Admission of `run` creates `run`. */
         BackupPolicyStatus: {
             coverage?: components["schemas"]["PolicyCoverage"] | null;
+            last_prune?: components["schemas"]["PolicyRun"] | null;
             last_run?: components["schemas"]["PolicyRun"] | null;
             maintenance?: components["schemas"]["PolicyMaintenance"];
             reason?: string | null;
@@ -5108,12 +5226,21 @@ export interface components {
             in_place?: boolean;
             /** @description Let the new VM run from the repository while its disks are filled in. They become qcow2. */
             instant?: boolean;
+            /**
+             * @description Give the new VM the original's MAC addresses, SMBIOS UUID and cloud-init instance ID. The
+             *     original must be gone.
+             */
+            keep_identity?: boolean;
             name?: components["schemas"]["Name"] | null;
             /** @description Connects the new VM's NICs to other networks. */
             networks?: components["schemas"]["NetworkMapping"][];
+            /** @description Give the new VM none of the original's labels, so that no selector matches it. */
+            no_labels?: boolean;
             pool?: components["schemas"]["Name"] | null;
             /** @description Desired run state of the new VM. Defaults to `stopped`. */
             run?: components["schemas"]["Run"];
+            /** @description Write zeros in place of damaged data. Each new volume lists them in `status.lost`. */
+            skip_damaged?: boolean;
         };
         /**
          * @description Each rule keeps the newest backup of that many periods, counting only periods that have a
@@ -5172,13 +5299,19 @@ export interface components {
         BackupSource: {
             /** @description The repository held no backup of this VM when this one was requested. */
             first: boolean;
+            /** @description Becomes [`BackupData::predecessors`]. */
+            predecessors?: string[];
             /** Format: uuid */
             vm_uid: string;
         };
         BackupSpec: {
             bandwidth?: components["schemas"]["Bytes"] | null;
+            /** @description The names of the VM's disks that are left out. */
+            exclude_disks?: components["schemas"]["Name"][];
             /** @description The backup key that encrypts it. The key `default` is generated on first use. */
             key?: components["schemas"]["Name"];
+            /** @description Neither a user nor a policy can delete it. The pin is stored in the repository. */
+            pinned?: boolean;
             repository: components["schemas"]["Name"];
             /** @description Read all data even if change tracking is available. */
             rescan?: boolean;
@@ -5188,24 +5321,34 @@ export interface components {
         };
         BackupSpecPatch: {
             bandwidth?: components["schemas"]["Bytes"] | null;
+            exclude_disks?: components["schemas"]["Name"][] | null;
             key?: components["schemas"]["Name"] | null;
+            pinned?: boolean | null;
             repository?: components["schemas"]["Name"];
             rescan?: boolean | null;
             scratch_limit?: components["schemas"]["Bytes"] | null;
             vm?: components["schemas"]["Name"];
         };
         /** @enum {string} */
-        BackupState: "creating" | "ready" | "damaged" | "failed" | "deleting";
+        BackupState: "creating" | "ready" | "damaged" | "failed" | "deleting" | "missing";
         BackupStatus: {
             boot_test?: components["schemas"]["BootTestResult"] | null;
             data?: components["schemas"]["BackupData"] | null;
             delete_error?: components["schemas"]["Error"] | null;
             error?: components["schemas"]["Error"] | null;
             location?: components["schemas"]["Location"] | null;
+            missing_at?: components["schemas"]["Time"] | null;
+            pin?: components["schemas"]["BackupPin"] | null;
             reason?: string | null;
             source?: components["schemas"]["BackupSource"] | null;
             /** @description Derived from the other fields. */
             state?: components["schemas"]["BackupState"];
+            /**
+             * Format: uuid
+             * @description The id of a backup whose manifest is damaged, so that nothing else is known of it. Writer:
+             *     the scan that found it; once.
+             */
+            unreadable_id?: string | null;
             verification?: components["schemas"]["BackupVerification"] | null;
         };
         BackupVerification: {
@@ -5764,6 +5907,8 @@ export interface components {
         CloneRequest: {
             /** @description Name of the new VM. */
             name: components["schemas"]["Name"];
+            /** @description Give the new VM none of the original's labels, so that no selector matches it. */
+            no_labels?: boolean;
             /** @description Desired run state of the new VM. Defaults to `stopped`. */
             run?: components["schemas"]["Run"];
             snapshot?: components["schemas"]["Name"] | null;
@@ -6010,6 +6155,8 @@ export interface components {
             goes: components["schemas"]["ObjectRef"][];
             refusal?: components["schemas"]["Error"] | null;
             stays: components["schemas"]["ObjectRef"][];
+            /** @description Other effects that the user should know before confirming. */
+            warnings?: string[];
         };
         DeniedSource: {
             /** @description An address or a prefix. */
@@ -6654,6 +6801,16 @@ export interface components {
             step?: components["schemas"]["Seconds"] | null;
             vm?: components["schemas"]["Name"] | null;
         };
+        FoundVolume: {
+            archive?: components["schemas"]["VolumeArchive"] | null;
+            format: components["schemas"]["DiskFormat"];
+            /** @description It does not depend on an image. */
+            independent: boolean;
+            pool: components["schemas"]["Name"];
+            restore?: components["schemas"]["VolumeRestore"] | null;
+            /** @description The pool has no record that shows it to be complete. */
+            unconfirmed?: boolean;
+        };
         /**
          * @description The node that writes the marker file into a shared pool's directory. No other node writes one: a
          *     node that finds no marker does not have the shared storage mounted.
@@ -7087,10 +7244,10 @@ export interface components {
             spec: components["schemas"]["ImageSpec"];
         };
         /**
-         * @description Format of the source after decompression, detected from its content.
+         * @description Format of the source after decompression.
          * @enum {string}
          */
-        ImageFormat: "raw" | "qcow2" | "vmdk" | "vhdx" | "iso" | "bundle" | "vhd" | "vdi" | "qed" | "qcow" | "parallels" | "ova" | "oci";
+        ImageFormat: "raw" | "qcow2" | "vmdk" | "vhdx" | "iso" | "bundle" | "vhd" | "vdi" | "qed" | "qcow" | "parallels" | "ova" | "oci" | "raw_compressed";
         /** @enum {string} */
         ImageKind: "disk" | "bundle" | "iso" | "container";
         /** @description The definition of an exported VM, without secrets and CD-ROM media. */
@@ -7165,6 +7322,7 @@ export interface components {
             vm: components["schemas"]["VmCopy"];
         };
         ImageSpec: {
+            format?: components["schemas"]["ImageFormat"] | null;
             /** @description Free text such as `Debian 12`. */
             os?: string;
             pool?: components["schemas"]["Name"];
@@ -7176,6 +7334,7 @@ export interface components {
             source: components["schemas"]["ImageSource"];
         };
         ImageSpecPatch: {
+            format?: components["schemas"]["ImageFormat"] | null;
             os?: string | null;
             pool?: components["schemas"]["Name"] | null;
             sha256?: (string | null) | null;
@@ -7210,6 +7369,7 @@ export interface components {
         ImportDisk: {
             /** @description The last part of `source`: the file to look for next to the definition. */
             file?: string | null;
+            format?: components["schemas"]["ImageFormat"] | null;
             name: components["schemas"]["Name"];
             size?: components["schemas"]["Bytes"] | null;
             /** @description Where the definition has the disk, such as `scsi0:1`. */
@@ -7521,6 +7681,24 @@ export interface components {
         LogLine: {
             text: string;
             time: components["schemas"]["Time"];
+        };
+        /** @description The damaged data that a restore replaced with zeros. */
+        LostData: {
+            /** @description The VM's UEFI variables and TPM state were damaged, and start empty. */
+            firmware_state?: boolean;
+            /** @description The first 1,000 ranges. */
+            ranges: components["schemas"]["LostRange"][];
+            /**
+             * Format: uuid
+             * @description The restore's [`VolumeRestore::request`].
+             */
+            request: string;
+            /** @description The size of all lost ranges; zero if nothing was damaged. */
+            size: components["schemas"]["Bytes"];
+        };
+        LostRange: {
+            length: components["schemas"]["Bytes"];
+            offset: components["schemas"]["Bytes"];
         };
         /** @description An existing LVM thin pool. Nodes that do not have it report the pool as failed. */
         LvmPool: {
@@ -8482,6 +8660,8 @@ export interface components {
             /** @description The first 20 failures. */
             errors?: string[];
             finished?: components["schemas"]["Time"] | null;
+            /** @description The run began at the step `expire`. */
+            prune_only?: boolean;
             started: components["schemas"]["Time"];
             step: components["schemas"]["PolicyStep"];
             step_started: components["schemas"]["Time"];
@@ -9013,6 +9193,11 @@ export interface components {
             selection_version?: number;
             targets?: components["schemas"]["TargetReport"][];
         };
+        /** @description Response of `preview-prune`. */
+        PrunePreview: {
+            /** @description By repository and VM, newest first. */
+            backups: components["schemas"]["RetentionDecision"][];
+        };
         Quota: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["QuotaSpec"];
@@ -9147,6 +9332,14 @@ export interface components {
              * @default 10
              */
             threshold: number;
+        };
+        /** @description Body of `recall` of a volume. */
+        RecallRequest: {
+            /**
+             * @description Write zeros in place of damaged data, and list them in `status.lost`. A damaged archive
+             *     stays in its repository.
+             */
+            skip_damaged?: boolean;
         };
         /** @description The workload of a VM, and the size that suits it. */
         Recommendation: {
@@ -9354,6 +9547,8 @@ export interface components {
             error?: components["schemas"]["Error"] | null;
             /** Format: int64 */
             generation: number;
+            /** @description The ID that the storage had at the last successful check. */
+            id?: string | null;
             node: components["schemas"]["Name"];
             succeeded_at?: components["schemas"]["Time"] | null;
             write_error?: components["schemas"]["Error"] | null;
@@ -9384,12 +9579,18 @@ export interface components {
         };
         /** @description Exactly one of `path` and `s3` is set. */
         RepositorySpec: {
+            /**
+             * @description Accepts the storage with this ID, of 32 hexadecimal digits, at the location. Storage without
+             *     an ID gets it. It is removed once a check has stored it in `status.check.id`.
+             */
+            id?: string | null;
             /** @description An absolute directory path. In a cluster, every node must mount the same directory there. */
             path?: string | null;
             s3?: components["schemas"]["S3Bucket"] | null;
         };
         /** @description Exactly one of `path` and `s3` is set. */
         RepositorySpecPatch: {
+            id?: (string | null) | null;
             path?: (string | null) | null;
             s3?: components["schemas"]["S3BucketPatch"] | null;
         };
@@ -9434,6 +9635,14 @@ export interface components {
             snapshot: components["schemas"]["Name"];
             /** @description Stop a running VM and start it again afterwards. Without this, a running VM is rejected. */
             stop?: boolean;
+        };
+        RetentionDecision: {
+            backup: components["schemas"]["Name"];
+            /** @description The rules and other reasons that keep it. Without any, it expires. */
+            kept_by: string[];
+            repository: components["schemas"]["Name"];
+            taken_at?: components["schemas"]["Time"] | null;
+            vm: components["schemas"]["Name"];
         };
         Role: {
             meta: components["schemas"]["Meta"];
@@ -9536,18 +9745,30 @@ export interface components {
         };
         S3Bucket: {
             access_key_id: string;
-            /** @description Defaults to `us-east-1`. */
+            /** @description PEM certificates of CAs to trust in addition to the system's. */
+            ca?: string | null;
+            /** @description Defaults to the region in the host name of a well-known provider, or else to `us-east-1`. */
             region?: string | null;
             secret_access_key?: components["schemas"]["Secret"] | null;
-            /** @description `https://HOST[:PORT]/BUCKET[/PREFIX]`, or the same with `http`. */
+            /**
+             * @description `https://HOST[:PORT]/BUCKET[/PREFIX]`, the same with `http`, a URL with the bucket in its
+             *     host name, or `s3://BUCKET[/PREFIX]` for AWS.
+             */
             url: string;
+            /** @description The first label of the host name is the bucket. Detected for well-known providers. */
+            virtual_hosted?: boolean;
         };
         S3BucketPatch: {
             access_key_id?: string;
+            ca?: (string | null) | null;
             region?: (string | null) | null;
             secret_access_key?: components["schemas"]["Secret"] | null;
-            /** @description `https://HOST[:PORT]/BUCKET[/PREFIX]`, or the same with `http`. */
+            /**
+             * @description `https://HOST[:PORT]/BUCKET[/PREFIX]`, the same with `http`, a URL with the bucket in its
+             *     host name, or `s3://BUCKET[/PREFIX]` for AWS.
+             */
             url?: string;
+            virtual_hosted?: boolean | null;
         };
         /** @enum {string} */
         ScalingDay: "mon" | "tue" | "wed" | "thu" | "fri" | "sat" | "sun";
@@ -9939,6 +10160,11 @@ export interface components {
             name: string;
             /** Format: int32 */
             points: number;
+        };
+        /** @description Where a node has found a volume. Without `found` and `error`, the volume has no data yet. */
+        SearchResult: {
+            error?: components["schemas"]["Error"] | null;
+            found?: components["schemas"]["FoundVolume"] | null;
         };
         /** @description Body of `PUT /v1/session/second-factor`. */
         SecondFactorChoice: {
@@ -11124,6 +11350,12 @@ export interface components {
              */
             restart_order?: number;
             run?: components["schemas"]["Run"];
+            /**
+             * Format: uuid
+             * @description The system UUID that the guest sees, which is also its cloud-init instance ID. Defaults to
+             *     the VM's UID. It cannot be changed.
+             */
+            smbios_uuid?: string | null;
             snapshots?: components["schemas"]["SnapshotSchedule"] | null;
             /** @description Adds a TPM 2.0, emulated by swtpm. */
             tpm?: boolean;
@@ -11158,6 +11390,7 @@ export interface components {
             restart?: components["schemas"]["RestartPolicy"] | null;
             restart_order?: number | null;
             run?: components["schemas"]["Run"] | null;
+            smbios_uuid?: (string | null) | null;
             snapshots?: components["schemas"]["SnapshotSchedulePatch"] | null;
             tpm?: boolean | null;
             tuning?: components["schemas"]["ProfileSpecPatch"] | null;
@@ -11322,6 +11555,8 @@ export interface components {
              * @description Identifies the restore; the same for all its volumes.
              */
             request: string;
+            /** @description Damaged data reads as zeros. */
+            skip_damaged?: boolean;
         };
         VolumeSource: {
             snapshot?: components["schemas"]["Name"] | null;
@@ -11359,16 +11594,20 @@ export interface components {
         VolumeStatus: {
             archive?: components["schemas"]["VolumeArchive"] | null;
             archive_progress?: components["schemas"]["ArchiveProgress"] | null;
+            archive_verification?: components["schemas"]["ArchiveVerification"] | null;
             attachment?: components["schemas"]["Attachment"] | null;
             copying?: components["schemas"]["Copying"] | null;
             data?: components["schemas"]["VolumeData"] | null;
             detached_since?: components["schemas"]["Time"] | null;
             location?: components["schemas"]["Location"] | null;
+            lost?: components["schemas"]["LostData"] | null;
             moved?: components["schemas"]["MoveReport"] | null;
             moving?: components["schemas"]["VolumeMove"] | null;
             reason?: string | null;
             restored?: components["schemas"]["RestoreProgress"] | null;
             restoring?: components["schemas"]["VolumeRestore"] | null;
+            search_requested_at?: components["schemas"]["Time"] | null;
+            search_result?: components["schemas"]["SearchResult"] | null;
             /** @description Derived from the other fields. */
             state?: components["schemas"]["VolumeState"];
         };
@@ -17012,6 +17251,72 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    preview_prune_backup_policy: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The backups. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["PrunePreview"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    prune_backup_policy: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     run_backup_policy: {
         parameters: {
             query?: never;
@@ -17331,6 +17636,39 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    pin_backup: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     restore_backup: {
         parameters: {
             query?: never;
@@ -17363,6 +17701,39 @@ export interface operations {
             409: components["responses"]["Conflict"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    unpin_backup: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The task that runs the operation. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];
@@ -23342,7 +23713,11 @@ export interface operations {
             };
             cookie?: never;
         };
-        requestBody?: never;
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["RecallRequest"];
+            };
+        };
         responses: {
             /** @description The task that runs the operation. */
             202: {
@@ -23358,6 +23733,8 @@ export interface operations {
             403: components["responses"]["Denied"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];

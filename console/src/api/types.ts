@@ -154,6 +154,7 @@ export type JoinTokenSpec = S['JoinTokenSpec']
 export type NewJoinToken = S['NewJoinToken']
 
 export type DeletePreview = S['DeletePreview']
+export type PrunePreview = S['PrunePreview']
 export type DrainRequest = S['DrainRequest']
 export type StopRequest = S['StopRequest']
 export type Ticket = S['Ticket']

@@ -11,7 +11,7 @@ import { TextField } from './Field'
 import { count } from './format'
 import { notify, notifyError } from './notices'
 import { Skeleton } from './Page'
-import { ProblemBox } from './Problem'
+import { ProblemBox, sentence } from './Problem'
 
 /** Each target needs its own dry run. Beyond this limit the dialog only counts the remaining targets. */
 const PREVIEWED_MAX = 500
@@ -83,6 +83,7 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
           {refusal && <p className="text-warn">{refusal.message}{refusal.hint && `; ${refusal.hint}`}</p>}
           <Refs title="Will be deleted" refs={[...(targets.length > 1 ? targets : []), ...preview.data.flatMap((item) => item.goes)]} />
           <Refs title="Will be kept" refs={preview.data.flatMap((item) => item.stays)} />
+          {preview.data.flatMap((item) => item.warnings ?? []).map((warning, index) => <p key={index} className="text-warn">{sentence(warning)}</p>)}
           {unseen > 0 && (
             <p className="text-warn">
               Resources owned by the last {count(unseen, 'object')} will also be deleted, but are not listed.

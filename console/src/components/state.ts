@@ -46,6 +46,7 @@ const STYLES: Record<string, StateStyle> = {
   skipped: { tone: 'idle', shape: 'cross' },
   overdue: { tone: 'warn', shape: 'alert' },
   damaged: { tone: 'bad', shape: 'alert' },
+  missing: { tone: 'bad', shape: 'alert' },
   restoring: { tone: 'busy', shape: 'spin' },
   booting: { tone: 'busy', shape: 'spin' },
   passed: { tone: 'ok', shape: 'check' },

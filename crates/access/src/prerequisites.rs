@@ -14,7 +14,8 @@ const PREREQUISITES: &[(&str, &[&str], (&str, &str))] = &[
     ("backup", &["restore"], ("vm", "create")),
     ("boot-test", &["create"], ("vm", "create")),
     ("dr-plan", &["test", "failover"], ("vm", "create")),
-    ("backup-policy", &["create", "update"], ("backup", "delete")),
+    ("backup-policy", &["create", "update", "prune"], ("backup", "delete")),
+    ("backup-policy", &["preview-prune"], ("backup", "read")),
     ("volume", &["archive"], ("backup", "create")),
     // Alerts show the labels and values of the project's series.
     ("alert-rule", &["create", "update"], ("vm", "read")),

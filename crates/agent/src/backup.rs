@@ -9,9 +9,14 @@ mod create;
 mod delete;
 mod disks;
 mod job;
+mod known;
 mod metadata;
+mod pin;
+mod prune;
 mod repository;
 pub(crate) mod restore;
+mod salvage;
+mod scan;
 mod screenshot;
 pub(crate) mod served;
 mod sync;
@@ -74,7 +79,8 @@ async fn reconcile(node: &Node, key: &Key) -> Result<()> {
             Some(backup) if backup.status.is_unfinished() => {
                 Box::pin(create::run(node, key, &backup)).await
             }
-            _ => Ok(()),
+            Some(backup) => pin::run(node, key, &backup).await,
+            None => Ok(()),
         },
     }
 }
@@ -155,7 +161,13 @@ fn engine_error(error: novacron_backup::Error) -> Error {
         Engine::Full(_) => Code::StorageFull,
         Engine::Invalid(_) => Code::Invalid,
         Engine::NewerFormat(_) => Code::Unsupported,
-        Engine::WrongKey(_) | Engine::NotFound(_) | Engine::Damaged(_) => Code::Conflict,
+        Engine::WrongKey(_)
+        | Engine::NotFound(_)
+        | Engine::Damaged(_)
+        | Engine::Pinned(_)
+        | Engine::Unlisted(_)
+        | Engine::EmptyListing
+        | Engine::DamagedManifest(_) => Code::Conflict,
         _ => Code::Unavailable,
     };
     Error::new(code, error.to_string())

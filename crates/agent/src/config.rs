@@ -131,6 +131,8 @@ pub trait Cidata: Send + Sync + 'static {
 #[derive(Clone)]
 pub struct CidataRequest {
     pub uid: uuid::Uuid,
+    /// By this, cloud-init tells a first boot from a later one.
+    pub instance_id: uuid::Uuid,
     pub name: String,
     pub cloud_init: CloudInit,
     /// The decrypted password.

@@ -167,6 +167,11 @@ impl Node {
         slot.get_or_try_init(|| opening::open(self, &wanted)).await.cloned()
     }
 
+    /// Whether the cluster version allows the records that `version` has added.
+    pub fn has_version(&self, version: u32) -> bool {
+        novacron_store::version::active(self.store.snapshot().state()) >= version
+    }
+
     /// Closes pools that were deleted.
     pub async fn close_pools(&self, existing: &[Object<PoolKind>]) {
         let exists = |uid: &Uuid| existing.iter().any(|pool| pool.meta.uid == *uid);

@@ -8,4 +8,6 @@ pub(crate) mod volume;
 pub(crate) mod volume_clone;
 pub(crate) mod volume_lock;
 pub(crate) mod volume_move;
+pub(crate) mod volume_record;
+mod volume_search;
 pub(crate) mod volume_usage;

@@ -10,6 +10,7 @@ use novacron_model::compute::import::{
 use novacron_model::compute::vm::{
     Cdrom, CpuModel, Disk, DiskBus, Firmware, Nic, NicModel, Preset, VmSpec,
 };
+use novacron_model::storage::image::ImageFormat;
 use novacron_model::text::excerpt;
 use novacron_model::{Bytes, Error, Kind, Name, Network, Project, Result, Vm, network};
 use novacron_store::{Snapshot, object};
@@ -80,7 +81,9 @@ fn translate(state: &Snapshot, project: &str, request: &ImportRequest) -> Result
             }),
         });
         let (slot, file) = (disk.slot.clone(), disk.file_name().map(str::to_owned));
-        disks.push(ImportDisk { name, slot, source: disk.source.clone(), file, size });
+        let stated = disk.format.as_deref().and_then(ImageFormat::of_disk);
+        let format = stated.or_else(|| ImageFormat::of_file_name(file.as_deref()?));
+        disks.push(ImportDisk { name, slot, source: disk.source.clone(), file, size, format });
     }
     for drive in &vm.cdroms {
         spec.cdroms.push(Cdrom { name: Name::new(drive.name.as_str())?, image: None });

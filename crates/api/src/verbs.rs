@@ -1,6 +1,6 @@
 //! `POST …/{name}/{verb}`: dispatches a verb and its body to its admission function in `control`.
 
-use novacron_control::backup::{dr_plan, policy, restore};
+use novacron_control::backup::{dr_plan, pin, policy, restore};
 use novacron_control::cluster::{fence, maintenance, member, node};
 use novacron_control::compute::{hypervisor, vm};
 use novacron_control::identity::user;
@@ -12,13 +12,13 @@ use novacron_model::backup::restore::{BackupAttachRequest, BackupRestoreRequest}
 use novacron_model::compute::hypervisor::{AdoptRequest, Hypervisor, ReleaseRequest};
 use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{DrainRequest, RenameRequest, StopRequest};
-use novacron_model::storage::archive::ArchiveRequest;
+use novacron_model::storage::archive::{ArchiveRequest, RecallRequest};
 use novacron_model::tenancy::project;
 use novacron_model::{
-    Backup, BackupKey, BackupPolicy, DrPlan, Error, Kind, KindId, Member, Name, Node, Object, Task,
-    User, Vm,
+    Backup, BackupKey, BackupPolicy, DrPlan, Error, Kind, KindId, Member, Name, Node, Object,
+    Project, Task, User, Vm,
 };
-use novacron_store::object;
+use novacron_store::object::{self, expect};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -50,6 +50,9 @@ pub async fn perform(
     if let VerbCommand::ExportBackupKey = &command {
         return crate::backup_keys::export(api, caller, target).await;
     }
+    if let VerbCommand::PreviewPrune = &command {
+        return preview_prune(api, target);
+    }
     if let VerbCommand::ArchiveVolume(body) = &command {
         crate::backup_keys::generate_default(api, caller, target.project, body.key.as_str())
             .await?;
@@ -80,6 +83,14 @@ pub async fn perform(
     }
 }
 
+fn preview_prune(api: &Api, target: Target<'_>) -> ApiResult<RenderedObject> {
+    let state = api.store.snapshot();
+    let project = object::expect::<Project>(&state, None, target.project.unwrap_or_default())?;
+    let found = object::expect::<BackupPolicy>(&state, Some(project.meta.uid), target.name)?;
+    let json = resource::to_json(&policy::preview_prune(&state, &found, crate::entropy::now())?)?;
+    Ok(RenderedObject { meta: found.meta, json })
+}
+
 type MemberVerb = fn(&mut Request<'_>, &Object<Member>) -> novacron_model::Result<Admitted>;
 
 type NodeVerb =
@@ -101,9 +112,13 @@ enum VerbCommand {
     MoveVolume(novacron_model::storage::volume_move::MoveRequest),
     /// Its response holds a secret.
     ExportBackupKey,
+    PinBackup(bool),
     RunBackupPolicy,
+    PruneBackupPolicy,
+    /// It only reads.
+    PreviewPrune,
     ArchiveVolume(ArchiveRequest),
-    RecallVolume,
+    RecallVolume(RecallRequest),
     RunDrPlan(DrMode, DrRequest),
     UnlockUser,
     TrainModel,
@@ -161,7 +176,10 @@ impl VerbCommand {
             (novacron_model::Volume::KIND, "archive") => {
                 Ok(Self::ArchiveVolume(body::strict(body)?))
             }
-            (novacron_model::Volume::KIND, "recall") => Ok(Self::RecallVolume),
+            (novacron_model::Volume::KIND, "recall") => Ok(Self::RecallVolume(body::strict(body)?)),
+            (Backup::KIND, "pin" | "unpin") => Ok(Self::PinBackup(verb == "pin")),
+            (BackupPolicy::KIND, "prune") => Ok(Self::PruneBackupPolicy),
+            (BackupPolicy::KIND, "preview-prune") => Ok(Self::PreviewPrune),
             (BackupKey::KIND, "export") => Ok(Self::ExportBackupKey),
             (BackupPolicy::KIND, "run") => Ok(Self::RunBackupPolicy),
             (DrPlan::KIND, "test") => Ok(Self::RunDrPlan(DrMode::Test, body::strict(body)?)),
@@ -229,28 +247,28 @@ impl VerbCommand {
                 Ok(novacron_control::storage::volume_move::start(request, &volume, body)?)
             }
             Self::AttachBackup(body) => {
-                let backup = object::expect::<Backup>(request.state, scope, name)?;
-                Ok(restore::attach(request, &backup, body)?)
+                Ok(restore::attach(request, &expect(state, scope, name)?, body)?)
             }
             Self::ArchiveVolume(body) => {
-                Ok(archive::start(request, &object::expect(request.state, scope, name)?, body)?)
+                Ok(archive::start(request, &expect(state, scope, name)?, body)?)
             }
-            Self::RecallVolume => {
-                Ok(archive::recall(request, &object::expect(request.state, scope, name)?)?)
+            Self::RecallVolume(body) => {
+                Ok(archive::recall(request, &expect(state, scope, name)?, *body)?)
             }
-            Self::RunBackupPolicy => {
-                let found = object::expect::<BackupPolicy>(request.state, scope, name)?;
-                Ok(policy::run_now(request, &found)?)
+            Self::PinBackup(pinned) => {
+                Ok(pin::set(request, &expect(state, scope, name)?, *pinned)?)
+            }
+            Self::RunBackupPolicy => Ok(policy::run_now(request, &expect(state, scope, name)?)?),
+            Self::PruneBackupPolicy => {
+                Ok(policy::prune_now(request, &expect(state, scope, name)?)?)
             }
             Self::RunDrPlan(mode, body) => {
-                let plan = object::expect::<DrPlan>(request.state, scope, name)?;
-                Ok(dr_plan::start(request, &plan, *mode, *body)?)
+                Ok(dr_plan::start(request, &expect(state, scope, name)?, *mode, *body)?)
             }
             Self::RestoreBackup(body) => {
-                let backup = object::expect::<Backup>(request.state, scope, name)?;
-                Ok(restore::restore(request, &backup, body)?)
+                Ok(restore::restore(request, &expect(state, scope, name)?, body)?)
             }
-            Self::ResetPassword(_) | Self::ExportBackupKey => {
+            Self::ResetPassword(_) | Self::ExportBackupKey | Self::PreviewPrune => {
                 Err(Error::internal("the verb is handled separately").into())
             }
             Self::CancelTask => {

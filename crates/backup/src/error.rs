@@ -15,12 +15,17 @@ pub enum Error {
     Unreachable(String),
     #[error("access to the repository is denied ({0}); check the credentials and permissions")]
     Denied(String),
+    #[error("the TLS certificate of the repository's server is refused: {0}")]
+    Certificate(&'static str),
     /// Any other failure of the storage back end.
     #[error("the repository's storage failed: {0}")]
     Storage(String),
     /// Holds the location.
     #[error("the location is not a backup repository; check it, and that it is mounted")]
     NotRepository(String),
+    /// Holds the ID that the storage has, if any.
+    #[error("the location holds another repository; check it, and what is mounted there")]
+    OtherRepository(Option<String>),
     #[error("the repository has format version {0}; upgrade NovaCron to use it")]
     NewerFormat(u32),
     /// Holds the location.
@@ -30,6 +35,16 @@ pub enum Error {
     NotFound(String),
     #[error("{0} is damaged; verify the repository to find the affected backups")]
     Damaged(String),
+    #[error("backup \"{0}\" is pinned in the repository")]
+    Pinned(String),
+    /// Holds the ids of the backups that were expected.
+    #[error("the repository does not list {} of its backups, so nothing was pruned", .0.len())]
+    Unlisted(Vec<String>),
+    #[error("the repository has data but lists no backup, so nothing was pruned")]
+    EmptyListing,
+    /// Holds the id of a backup whose chunks are unknown.
+    #[error("the manifest of backup \"{0}\" is damaged, so nothing was pruned")]
+    DamagedManifest(String),
     /// Returned before any disk is read. Repeat the backup without a parent.
     #[error("backup \"{parent}\" cannot be the base of an incremental backup: {reason}")]
     ParentUnusable { parent: String, reason: String },

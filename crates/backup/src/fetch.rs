@@ -123,13 +123,19 @@ impl ChunkReader {
         self.index.lock().await.clone()
     }
 
-    pub async fn read(&self, ids: &[ChunkId], form: Form) -> Result<Vec<Bytes>> {
+    /// Like [`Self::read`], but a chunk without an intact copy is `None`.
+    pub async fn read_intact(&self, ids: &[ChunkId], form: Form) -> Result<Vec<Option<Bytes>>> {
         let index = self.index().await;
-        let mut chunks = fetch(&self.namespace, &index, ids, form).await?;
-        if chunks.contains(&None) {
-            let index = self.reload(&index).await?;
-            chunks = fetch(&self.namespace, &index, ids, form).await?;
+        let chunks = fetch(&self.namespace, &index, ids, form).await?;
+        if !chunks.contains(&None) {
+            return Ok(chunks);
         }
+        let index = self.reload(&index).await?;
+        fetch(&self.namespace, &index, ids, form).await
+    }
+
+    pub async fn read(&self, ids: &[ChunkId], form: Form) -> Result<Vec<Bytes>> {
+        let chunks = self.read_intact(ids, form).await?;
         let damaged = |id: &ChunkId| Error::Damaged(format!("chunk {}", hex(id)));
         chunks.into_iter().zip(ids).map(|(chunk, id)| chunk.ok_or_else(|| damaged(id))).collect()
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::chunk::ChunkId;
 use crate::key::{Cipher, SEAL_OVERHEAD};
-use crate::repository::BACKUPS;
+use crate::repository::{BACKUPS, LISTING_MARKER};
 use crate::{Error, Namespace, Result};
 
 const MAP_ROW_SIZE: usize = 24;
@@ -223,11 +223,23 @@ impl Namespace {
         backup.read_section(self, backup.manifest.disks.len() + number).await
     }
 
-    /// Deletes a backup if it exists. [`Self::prune`] frees the space.
+    /// Deletes a backup if it exists and is not pinned. [`Self::prune`] frees the space.
     pub async fn delete(&self, id: &str) -> Result<()> {
         validate_id(id)?;
         self.check_present().await?;
-        self.delete_object(BACKUPS, id).await
+        match self.get_object(BACKUPS, id, Some(0..1)).await {
+            Err(Error::NotFound(_)) => return Ok(()),
+            Ok(_) | Err(Error::Damaged(_)) => {}
+            Err(error) => return Err(error),
+        }
+        if self.is_pinned(id).await? {
+            return Err(Error::Pinned(id.to_owned()));
+        }
+        // Releases up to 0.2.0 created namespaces without the marker.
+        match self.storage().put_new(&self.path(BACKUPS, LISTING_MARKER), Bytes::new()).await {
+            Ok(_) | Err(Error::Full(_)) => self.delete_object(BACKUPS, id).await,
+            Err(error) => Err(error),
+        }
     }
 
     /// The ids of all backups, including damaged ones. Reads none of them.
@@ -243,7 +255,7 @@ impl Namespace {
     }
 }
 
-fn validate_id(id: &str) -> Result<()> {
+pub(crate) fn validate_id(id: &str) -> Result<()> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     if (1..=128).contains(&id.len()) && id.chars().all(allowed) {
         return Ok(());

@@ -10,11 +10,10 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 
 use crate::chunk::ChunkId;
-use crate::error::optional;
 use crate::fetch::{BATCH, Form, fetch};
 use crate::index::{Entry, Index, PackState, list_names};
 use crate::pack::{PackWriter, session_of};
-use crate::repository::{DAMAGED, MARKS, PACKS, SESSIONS};
+use crate::repository::{BACKUPS, DAMAGED, LISTING_MARKER, MARKS, PACKS, SESSIONS};
 use crate::session::{Session, age};
 use crate::storage::TEMPORARY;
 use crate::{Error, Namespace, Result, Transfer};
@@ -32,6 +31,10 @@ pub struct PruneOptions {
     pub lease_timeout: Duration,
     /// A pack is rewritten if less than this percentage of it is in use. The default is 60.
     pub repack_below_percent: u8,
+    /// The ids of backups that are known to exist. Nothing is pruned unless all are listed.
+    pub expected: BTreeSet<String>,
+    /// Believe a listing without any backup, although nothing shows that it is complete.
+    pub allow_empty: bool,
 }
 
 impl Default for PruneOptions {
@@ -40,6 +43,8 @@ impl Default for PruneOptions {
             grace: Duration::from_hours(1),
             lease_timeout: Duration::from_mins(30),
             repack_below_percent: 60,
+            expected: BTreeSet::new(),
+            allow_empty: false,
         }
     }
 }
@@ -77,8 +82,8 @@ impl Namespace {
     /// Marks unused and sparse packs, and deletes those marked by an earlier run that no writer
     /// can still use. Freeing space therefore takes two runs, [`PruneOptions::grace`] apart.
     ///
-    /// Fails without deleting any pack if a backup object is damaged, because its chunks are then
-    /// unknown; delete that backup first. In a full repository, a run does as much as fits.
+    /// Fails without deleting any pack if a backup object is damaged or absent, because its chunks
+    /// are then unknown. In a full repository, a run does as much as fits.
     pub async fn prune(&self, options: &PruneOptions) -> Result<PruneReport> {
         let session = Session::start(self).await?;
         let (now, seen) = session.survey(options.lease_timeout).await?;
@@ -90,7 +95,7 @@ impl Namespace {
             .collect();
         let index = Index::load(self, None).await?;
         let writers = list_names(self, SESSIONS).await?;
-        let references = self.find_references(&index).await?;
+        let references = self.find_references(&index, options).await?;
         let mut actions = choose_actions(&index, &references, &writers, options);
         // A directory that was unmounted meanwhile lists no backups, and has no lease.
         session.check_lease().await?;
@@ -125,16 +130,42 @@ impl Namespace {
         Ok(report)
     }
 
-    async fn find_references(&self, index: &Index) -> Result<References> {
+    /// The ids of all backups, from a listing that is shown to be complete.
+    async fn list_completely(
+        &self,
+        index: &Index,
+        options: &PruneOptions,
+    ) -> Result<BTreeSet<String>> {
+        let ids: BTreeSet<String> = self.backup_ids().await?.into_iter().collect();
+        let unlisted: Vec<String> = options.expected.difference(&ids).cloned().collect();
+        if !unlisted.is_empty() {
+            return Err(Error::Unlisted(unlisted));
+        }
+        if ids.is_empty() && !index.packs.is_empty() {
+            let directory = self.path(BACKUPS, "");
+            let objects = self.storage().list(directory.trim_end_matches('/')).await?;
+            if objects.iter().all(|object| object.name != LISTING_MARKER) {
+                if !options.allow_empty {
+                    return Err(Error::EmptyListing);
+                }
+                self.storage().put_new(&self.path(BACKUPS, LISTING_MARKER), Bytes::new()).await?;
+            }
+        }
+        Ok(ids)
+    }
+
+    async fn find_references(&self, index: &Index, options: &PruneOptions) -> Result<References> {
         let mut references = References { used: vec![false; index.entries.len()], missing: false };
-        for id in self.backup_ids().await? {
-            let chunks = optional(self.chunks_of(&id).await).map_err(|error| match error {
-                Error::Damaged(_) => Error::Damaged(format!(
-                    "backup \"{id}\", which must be deleted before the repository can be pruned,"
-                )),
+        for id in self.list_completely(index, options).await? {
+            let chunks = match self.chunks_of(&id).await {
+                Err(Error::NotFound(_)) if options.expected.contains(&id) => {
+                    Err(Error::Unlisted(vec![id]))
+                }
+                Err(Error::NotFound(_)) => continue,
+                Err(Error::Damaged(_)) => Err(Error::DamagedManifest(id)),
                 other => other,
-            })?;
-            for chunk in chunks.unwrap_or_default() {
+            };
+            for chunk in chunks? {
                 let positions = index.positions(&chunk);
                 if index.is_usable(&chunk) {
                     references.used[positions.start] = true;

@@ -15,7 +15,7 @@ use tokio::sync::{OnceCell, Semaphore};
 
 use crate::block::{checked_range, push_merged};
 use crate::chunk::{CHUNK_SIZE, ChunkId};
-use crate::fetch::{ChunkReader, Form};
+use crate::fetch::{BATCH, ChunkReader, Form};
 use crate::manifest::{ChunkMap, StoredBackup};
 use crate::{BlockSource, Error, Namespace, Result};
 
@@ -47,9 +47,24 @@ struct Shared {
 impl Namespace {
     /// Opens a disk of a backup. Needs no write access to the repository.
     pub async fn open_disk(&self, id: &str, disk: &str) -> Result<DiskReader> {
+        self.open_disk_without(id, disk, &[]).await
+    }
+
+    /// Like [`Self::open_disk`], but the ranges from [`DiskReader::find_damage`] read as zeros.
+    pub async fn open_disk_without(
+        &self,
+        id: &str,
+        disk: &str,
+        lost: &[Range<u64>],
+    ) -> Result<DiskReader> {
         let backup = StoredBackup::open(self, id).await?;
         let number = backup.disk_number(disk)?;
-        let map = backup.read_map(self, number).await?;
+        let mut map = backup.read_map(self, number).await?;
+        map.retain(|(number, _)| {
+            let offset = number * CHUNK_SIZE;
+            let next = lost.partition_point(|range| range.end <= offset);
+            lost.get(next).is_none_or(|range| offset < range.start)
+        });
         let mut ids: Vec<ChunkId> = map.iter().map(|(_, id)| *id).collect();
         ids.sort_unstable();
         let filter = Arc::new(move |id: &ChunkId| ids.binary_search(id).is_ok());
@@ -65,6 +80,20 @@ impl Namespace {
 }
 
 impl DiskReader {
+    /// Reads the whole disk, and returns the sorted byte ranges that are damaged or missing.
+    pub async fn find_damage(&self) -> Result<Vec<Range<u64>>> {
+        let mut lost = Vec::new();
+        for rows in self.0.map.chunks(4 * BATCH) {
+            let ids: Vec<ChunkId> = rows.iter().map(|(_, id)| *id).collect();
+            let chunks = self.0.chunks.read_intact(&ids, Form::Plain).await?;
+            for ((number, _), _) in rows.iter().zip(chunks).filter(|(_, chunk)| chunk.is_none()) {
+                let offset = number * CHUNK_SIZE;
+                push_merged(&mut lost, offset..self.0.size.min(offset + CHUNK_SIZE));
+            }
+        }
+        Ok(lost)
+    }
+
     /// The stored chunks that overlap `range`.
     fn rows(&self, range: &Range<u64>) -> &[(u64, ChunkId)] {
         let map = &self.0.map;

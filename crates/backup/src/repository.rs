@@ -8,12 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::optional;
-use crate::key::{Cipher, hex};
-use crate::storage::{Location, Object, Storage, TEMPORARY};
+use crate::key::{Cipher, hex, random_name};
+use crate::storage::{Identified, Location, Object, Storage, TEMPORARY};
 use crate::{Error, Key, Result};
 
 const FORMAT_VERSION: u32 = 1;
 const CONFIG: &str = "config";
+const ID: &str = "id";
 const NAMESPACES: &str = "namespaces";
 const NAMESPACE_MARKER: &str = "created";
 const PACK_SIZE: usize = 16 << 20;
@@ -21,6 +22,8 @@ const PACK_SIZE: usize = 16 << 20;
 const PROBE_DIRECTORY: &str = "check";
 const PROBE: &str = "probe";
 pub(crate) const BACKUPS: &str = "backups";
+/// An empty object among the backups. A listing without it and without any backup is not trusted.
+pub(crate) const LISTING_MARKER: &str = ".listed";
 pub(crate) const PACKS: &str = "packs";
 pub(crate) const MARKS: &str = "marks";
 pub(crate) const DAMAGED: &str = "damaged";
@@ -30,6 +33,8 @@ pub(crate) const SESSIONS: &str = "sessions";
 #[derive(Clone)]
 pub struct Repository {
     storage: Arc<dyn Storage>,
+    /// Absent if it is damaged, or if only releases up to 0.2.0 have written to the repository.
+    id: Option<String>,
     pack_size: usize,
 }
 
@@ -47,6 +52,7 @@ impl Repository {
     /// Like [`Self::create`], on any back end.
     pub async fn create_on(storage: Arc<dyn Storage>) -> Result<Self> {
         if optional(storage.get(CONFIG, None).await)?.is_none() {
+            storage.put_new(ID, id_line(&random_name()?)).await?;
             storage.put_new(CONFIG, config_line(FORMAT_VERSION).into()).await?;
         }
         Self::open_on(storage).await
@@ -54,9 +60,45 @@ impl Repository {
 
     /// Like [`Self::open`], on any back end.
     pub async fn open_on(storage: Arc<dyn Storage>) -> Result<Self> {
-        let repository = Self { storage, pack_size: PACK_SIZE };
-        repository.check_format().await?;
-        Ok(repository)
+        let config = check_format(&*storage).await?;
+        let line = optional(storage.get(ID, None).await)?;
+        let id = line.as_deref().and_then(parse_id);
+        if !storage.is_mountable() {
+            return Ok(Self { storage, id, pack_size: PACK_SIZE });
+        }
+        let (proof_path, proof) =
+            line.filter(|_| id.is_some()).map_or((CONFIG, config), |line| (ID, line));
+        let storage = Arc::new(Identified { inner: storage, proof_path, proof });
+        Ok(Self { storage, id, pack_size: PACK_SIZE })
+    }
+
+    /// Distinguishes the repository from all others, except from copies of its files.
+    pub fn id(&self) -> Option<&str> {
+        self.id.as_deref()
+    }
+
+    /// Fails unless the repository has the `expected` ID, if one is given.
+    pub fn expect_id(self, expected: Option<&str>) -> Result<Self> {
+        if expected.is_none() || expected == self.id() {
+            return Ok(self);
+        }
+        Err(Error::OtherRepository(self.id))
+    }
+
+    /// Gives a repository without an ID this one, or a random one.
+    pub async fn assign_id(&mut self, id: Option<&str>) -> Result<()> {
+        if self.id.is_some() {
+            return Ok(());
+        }
+        let id = id.map_or_else(random_name, |id| Ok(id.to_owned()))?;
+        // Another cluster may be first.
+        self.storage.put_new(ID, id_line(&id)).await?;
+        self.id = parse_id(&self.storage.get(ID, None).await?);
+        if self.id.is_none() {
+            self.storage.put(ID, id_line(&id)).await?;
+            self.id = Some(id);
+        }
+        Ok(())
     }
 
     /// Writes the object that [`Self::check_listing`] looks for.
@@ -88,8 +130,13 @@ impl Repository {
     pub async fn create_namespace(&self, key: &Key) -> Result<Namespace> {
         match self.namespace(key).await {
             Err(Error::WrongKey(_)) => {
-                let path = format!("{NAMESPACES}/{}/{NAMESPACE_MARKER}", key.namespace_id());
-                self.storage.put(&path, Bytes::new()).await?;
+                let root = format!("{NAMESPACES}/{}", key.namespace_id());
+                // Packs without backups and without a marker suggest an incomplete copy.
+                if self.storage.list(&format!("{root}/{PACKS}")).await?.is_empty() {
+                    let marker = format!("{root}/{BACKUPS}/{LISTING_MARKER}");
+                    self.storage.put(&marker, Bytes::new()).await?;
+                }
+                self.storage.put(&format!("{root}/{NAMESPACE_MARKER}"), Bytes::new()).await?;
                 self.namespace(key).await
             }
             other => other,
@@ -106,7 +153,7 @@ impl Repository {
 
     /// The stored bytes by [`Key::namespace_id`]. Needs no key.
     pub async fn usage(&self) -> Result<BTreeMap<String, u64>> {
-        self.check_format().await?;
+        check_format(&*self.storage).await?;
         let mut usage = BTreeMap::new();
         for object in self.storage.list(NAMESPACES).await? {
             if let Some((id, _)) = object.name.split_once('/') {
@@ -115,19 +162,29 @@ impl Repository {
         }
         Ok(usage)
     }
+}
 
-    async fn check_format(&self) -> Result<()> {
-        let config = optional(self.storage.get(CONFIG, None).await)?
-            .ok_or_else(|| Error::NotRepository(self.storage.describe()))?;
-        let text = String::from_utf8_lossy(&config);
-        let version = text.split(' ').nth(1).and_then(|word| word.parse().ok());
-        match version.filter(|version| text.starts_with(&config_line(*version))) {
-            Some(FORMAT_VERSION) => Ok(()),
-            Some(version) => Err(Error::NewerFormat(version)),
-            None if text.starts_with("novacron-backup") => Err(Error::Damaged(CONFIG.into())),
-            None => Err(Error::NotRepository(self.storage.describe())),
-        }
+/// Returns the content of the `config` object.
+async fn check_format(storage: &dyn Storage) -> Result<Bytes> {
+    let config = optional(storage.get(CONFIG, None).await)?
+        .ok_or_else(|| Error::NotRepository(storage.describe()))?;
+    let text = String::from_utf8_lossy(&config).into_owned();
+    let version = text.split(' ').nth(1).and_then(|word| word.parse().ok());
+    match version.filter(|version| text.starts_with(&config_line(*version))) {
+        Some(FORMAT_VERSION) => Ok(config),
+        Some(version) => Err(Error::NewerFormat(version)),
+        None if text.starts_with("novacron-backup") => Err(Error::Damaged(CONFIG.into())),
+        None => Err(Error::NotRepository(storage.describe())),
     }
+}
+
+fn id_line(id: &str) -> Bytes {
+    format!("{id}\n").into()
+}
+
+fn parse_id(line: &[u8]) -> Option<String> {
+    let id = String::from_utf8_lossy(line).trim().to_owned();
+    (id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(id)
 }
 
 impl fmt::Debug for Repository {
@@ -163,7 +220,7 @@ impl Namespace {
 
     /// Distinguishes an empty namespace from an unmounted directory.
     pub(crate) async fn check_present(&self) -> Result<()> {
-        self.repository.check_format().await?;
+        check_format(self.storage()).await?;
         let marker = format!("{NAMESPACES}/{}/{NAMESPACE_MARKER}", self.id);
         match optional(self.storage().get(&marker, None).await)? {
             Some(_) => Ok(()),
@@ -175,6 +232,19 @@ impl Namespace {
 
     pub(crate) fn storage(&self) -> &dyn Storage {
         &*self.repository.storage
+    }
+
+    /// Fails unless `other` has the same key and is in another repository.
+    pub(crate) fn check_replica(&self, other: &Self) -> Result<()> {
+        let id = self.repository.id();
+        let problem = if self.id != other.id {
+            "both repositories of a sync must use the same key"
+        } else if id.is_some() && id == other.repository.id() {
+            "both repositories are the same storage"
+        } else {
+            return Ok(());
+        };
+        Err(Error::Invalid(problem.into()))
     }
 
     pub(crate) fn pack_size(&self) -> usize {

@@ -1,6 +1,7 @@
 //! The object storage under a repository.
 
 mod directory;
+mod identified;
 mod s3;
 
 use std::ops::Range;
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
+pub(crate) use identified::Identified;
 pub use s3::S3Location;
 
 /// The suffix of a file that is still being written, or whose writer crashed.
@@ -51,6 +53,11 @@ pub struct Object {
 pub trait Storage: Send + Sync {
     /// The location for logs, without secrets.
     fn describe(&self) -> String;
+
+    /// Whether other storage can take its place at any time, as it can on a mount point.
+    fn is_mountable(&self) -> bool {
+        false
+    }
 
     /// Writes or replaces an object.
     async fn put(&self, path: &str, data: Bytes) -> Result<()>;

@@ -26,17 +26,15 @@ pub struct SyncReport {
 
 impl Namespace {
     /// Copies the backups that `target` lacks, oldest first: all, or those in `only`. The target is
-    /// a namespace of the same key in another repository. Chunks are verified on the way. Nothing
-    /// is deleted from the target.
+    /// a namespace of the same key in another repository. Chunks are verified on the way, and a
+    /// copy is pinned if its original is. Nothing is deleted from the target.
     pub async fn sync_to(
         &self,
         target: &Namespace,
         only: Option<&[String]>,
         transfer: &Transfer,
     ) -> Result<SyncReport> {
-        if self.id() != target.id() {
-            return Err(Error::Invalid("both repositories of a sync must use the same key".into()));
-        }
+        self.check_replica(target)?;
         let present: BTreeSet<String> = target.backup_ids().await?.into_iter().collect();
         let wanted = |id: &String| !present.contains(id) && only.is_none_or(|ids| ids.contains(id));
         let listing = self.list().await?;
@@ -56,6 +54,9 @@ impl Namespace {
                 Err(error) => return Err(error),
             };
             if let Some(object) = object {
+                if self.is_pinned(&id).await? {
+                    target.set_pinned(&id, true).await?;
+                }
                 if session.commit(&id, object).await? {
                     report.copied.push(id);
                 }
@@ -67,7 +68,7 @@ impl Namespace {
         Ok(SyncReport { stored_bytes: copier.writer.stored_bytes, ..report })
     }
 
-    async fn read_backup(&self, id: &str) -> Result<(Bytes, Vec<ChunkId>)> {
+    pub(crate) async fn read_backup(&self, id: &str) -> Result<(Bytes, Vec<ChunkId>)> {
         StoredBackup::open(self, id).await?.read_all(self).await
     }
 }

@@ -5,9 +5,10 @@ mod boot_test;
 pub mod dr;
 mod job;
 pub(crate) mod key;
+mod pin;
 mod policy;
 pub mod repository;
-mod restore;
+pub(crate) mod restore;
 
 use clap::{Args, Subcommand};
 use novacron_model::backup::{BackupData, BackupDisk};
@@ -29,12 +30,14 @@ const NOUN: ResourceKind<Backup> = ResourceKind::new(&[
     Column::new("Repository", |backup| text(&backup.spec.repository)),
     Column::new("State", |backup| text(&backup.status.state)),
     Column::detail("Reason", |backup| text(&backup.status.reason)),
+    Column::new("Pinned", |backup| text(&backup.spec.pinned)),
     Column::detail("Taken", |backup| seconds(data(backup).map(|data| data.taken))),
     Column::new("Consistency", |backup| text(&data(backup).map(|data| data.consistency))),
     Column::detail("Freeze failure", |backup| text(&data(backup).map(|data| &data.crash_reason))),
     Column::detail("Disks", |backup| {
         lines(data(backup).into_iter().flat_map(|data| &data.disks).map(describe_disk))
     }),
+    Column::detail("Excluded disks", |backup| text(&backup.spec.exclude_disks)),
     Column::detail("Read", |backup| size(data(backup).map(|data| data.read))),
     Column::number("Stored", |backup| size(data(backup).map(|data| data.stored))),
     Column::detail("Duration", |backup| text(&data(backup).map(|data| duration(data.duration_ms)))),
@@ -71,13 +74,19 @@ pub enum BackupCommand {
     Detach(attach::DetachArgs),
     /// Read backups back and report damage
     Verify(job::VerifyArgs),
+    /// Replace damaged or missing data with that of a replica
+    Repair(job::RepairArgs),
+    /// Protect a backup and its replicas from deletion, also by a policy
+    Pin(pin::PinArgs),
+    /// Remove the pin of a backup and of its replicas
+    Unpin(pin::PinArgs),
     /// Delete backups; with --force, only forget them and keep their data in the repository
     Delete(DeleteArgs),
     /// Free the repository space of deleted backups
     Prune(job::PruneArgs),
-    /// Add the backups in a repository that the project does not list yet
+    /// Add the backups in a repository that the project does not list yet, and mark missing ones
     Scan(job::JobArgs),
-    /// Copy backups to a second repository, without the data that it already has
+    /// Copy backups and archives to a second repository, and repair its damaged copies
     Sync(job::SyncArgs),
     /// Manage policies that back up, verify and expire on a schedule
     #[command(subcommand)]
@@ -112,6 +121,12 @@ pub struct CreateArgs {
     /// Space per disk for data that the guest overwrites during the backup
     #[arg(long, value_name = "SIZE", value_parser = storage_size)]
     scratch_limit: Option<Bytes>,
+    /// Leave out the disk with this name; may be repeated
+    #[arg(long = "exclude-disk", value_name = "DISK")]
+    exclude_disks: Vec<String>,
+    /// Pin the backup, so that it cannot be deleted
+    #[arg(long)]
+    pin: bool,
     #[command(flatten)]
     labels: LabelArgs,
     #[command(flatten)]
@@ -130,6 +145,9 @@ pub async fn run(session: &Session, command: BackupCommand) -> Result<()> {
         BackupCommand::Attach(args) => attach::attach(session, args).await,
         BackupCommand::Detach(args) => attach::detach(session, args).await,
         BackupCommand::Verify(args) => job::verify(session, args).await,
+        BackupCommand::Repair(args) => job::repair(session, args).await,
+        BackupCommand::Pin(args) => pin::run(session, args, "pin").await,
+        BackupCommand::Unpin(args) => pin::run(session, args, "unpin").await,
         BackupCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
         BackupCommand::Prune(args) => job::prune(session, args).await,
         BackupCommand::Scan(args) => job::scan(session, args).await,
@@ -145,6 +163,8 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
     let name = args.name.unwrap_or_else(|| timestamped(&args.vm));
     let mut spec = json!({"vm": args.vm, "repository": repository, "rescan": args.rescan});
     put(&mut spec, "key", args.key);
+    put(&mut spec, "exclude_disks", Some(args.exclude_disks).filter(|disks| !disks.is_empty()));
+    put(&mut spec, "pinned", args.pin.then_some(true));
     put(&mut spec, "bandwidth", args.bandwidth.map(|limit| limit.0));
     put(&mut spec, "scratch_limit", args.scratch_limit.map(|limit| limit.0));
     let response = session.create(&NOUN, &draft(&name, &args.labels, &spec)).await?;

@@ -417,6 +417,13 @@ pub(crate) fn display_keys(keys: &[Key]) -> String {
     }
 }
 
+/// Adds what follows from an admitted or planned transaction: its effects on references and on
+/// quotas. Call it once, before the commit.
+pub fn finalize(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
+    crate::reference::enforce(state, txn, now)?;
+    quota::charge(state, txn, now)
+}
+
 /// Converts a final commit failure into a client error. A failed precondition is normally not
 /// final: the caller should admit the request again on a new snapshot.
 pub fn commit_error(error: &CommitError) -> Error {

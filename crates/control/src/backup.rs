@@ -14,21 +14,24 @@ pub mod dr_plan;
 pub mod job;
 pub mod key;
 mod listing;
+pub mod pin;
 pub mod policy;
 pub(crate) mod repository;
 pub mod restore;
 mod scan;
 pub mod secrets;
 pub mod series;
+mod verification;
 
-use novacron_model::backup::{BackupSource, BackupSpec, BackupStatus};
+use novacron_model::backup::{BackupSource, BackupSpec, BackupStatus, order};
 use novacron_model::compute::driver::Capability;
-use novacron_model::request::Draft;
+use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::storage::volume::Location;
 use novacron_model::task::Action;
 use novacron_model::{
-    Backup, BackupKey, Bytes, Error, Name, Node, Object, Result, Task, Vm, key as store_key,
+    Backup, BackupKey, Bytes, Error, Name, Node, Object, Result, Task, Vm, Volume, key as store_key,
 };
+use novacron_store::version::BACKUP_INTEGRITY;
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -36,6 +39,7 @@ use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, check_not_deleting, display_keys,
     first_name, immutable_field, require_unchanged, require_unchanged_record,
 };
+use crate::cluster::member::version;
 use crate::compute::vm;
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
@@ -47,6 +51,7 @@ use crate::{reference, task};
 const CAPABILITY: &str = "backups";
 const BANDWIDTH_MIN: Bytes = Bytes(64 << 10);
 const SCRATCH_MIN: Bytes = Bytes::mib(4);
+const EXCLUDED_MAX: usize = 64;
 
 impl Resource for Backup {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
@@ -55,9 +60,13 @@ impl Resource for Backup {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         check_limits(&spec)?;
+        check_excluded_disks(state, &spec.exclude_disks)?;
+        if spec.pinned {
+            pin::check_version(state)?;
+        }
         let vm = object::get::<Vm>(state, scope, spec.vm.as_str())?;
         let vm = vm.ok_or_else(|| Error::not_found("vm", spec.vm.as_str()).at("spec.vm"))?;
-        let node = check_source(state, &mut txn, &project, &vm)?;
+        let node = check_source(state, &mut txn, &project, &without_excluded(&vm, &spec)?)?;
         repository::resolve(state, &mut txn, &spec.repository, "spec.repository")?;
         let key =
             reference::find::<BackupKey>(state, &mut txn, scope, spec.key.as_str(), "spec.key")?;
@@ -65,20 +74,35 @@ impl Resource for Backup {
         let first = !earlier.iter().any(|earlier| {
             earlier.spec.repository == spec.repository && earlier.status.data.is_some()
         });
-        let source = BackupSource { vm_uid: vm.meta.uid, first };
+        let stored = earlier.iter().filter_map(|earlier| earlier.status.data.as_ref());
+        let predecessors = order::predecessors(stored.filter(|_| has_integrity_records(state)));
+        let source = BackupSource { vm_uid: vm.meta.uid, first, predecessors };
         let rows = spec_rows(project.uid, &spec, &key, meta.uid, vm.meta.uid);
         let backup = Object::<Self> { meta, spec, status: BackupStatus::default() };
         request.put_new(&mut txn, &backup, rows)?;
         let backup_key = store_key::object::<Self>(scope, backup.name());
         object::put_section(&mut txn, state, &backup_key, "source", &source, Vec::new())?;
-        assign(&mut txn, state, &backup_key, node, running_rows(&project, &vm))?;
+        assign(&mut txn, state, &backup_key, &node, running_rows(&project, &vm))?;
         let task = task::start(request, &mut txn, Action::Backup, &backup, 0)?;
         Ok(Admitted::task(txn, task))
     }
 
-    fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
         check_not_deleting(old)?;
-        if old.spec == new.spec { Ok(()) } else { Err(immutable_field("spec")) }
+        if (BackupSpec { pinned: new.spec.pinned, ..old.spec.clone() }) != new.spec {
+            return Err(immutable_field("spec"));
+        }
+        // A client that does not know the field would remove the pin by leaving it out.
+        if old.spec.pinned != new.spec.pinned {
+            return Err(immutable_field("spec.pinned").hint("use the verbs `pin` and `unpin`"));
+        }
+        let mut txn = Txn::new();
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
     }
 
     /// With `force`, a finished backup is only removed from the project; its data stays in the
@@ -88,18 +112,79 @@ impl Resource for Backup {
         old: &Object<Self>,
         options: DeleteOptions,
     ) -> Result<Admitted> {
-        let mut txn = Txn::new();
+        let (mut txn, scope) = (Txn::new(), request.scope::<Self>());
         require_no_readers(request.state, &mut txn, old)?;
         if options.force && !old.status.is_unfinished() {
+            if old.status.data.is_some() && old.status.missing_at.is_none() {
+                key::mark_data_kept(request.state, &mut txn, scope, &old.spec.key, request.now)?;
+            }
             request.remove(&mut txn, old)?;
             return Ok(Admitted::done(txn));
         }
         if old.meta.deleting.is_some() {
             return task::find_or_start(request, old, Action::Delete);
         }
+        pin::check_unpinned(old)?;
+        check_not_archive_of_volume(request, old)?;
+        repository::check_distinct(request.state, &old.spec.repository)
+            .map_err(|error| error.hint("remove the backup from the list with --force"))?;
         let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
+
+    fn preview_delete(_state: &Snapshot, backup: &Object<Self>) -> DeletePreview {
+        let is_archive = backup.status.data.as_ref().is_some_and(|data| data.is_archive);
+        let warning = format!("this archive may be the only copy of volume \"{}\"", backup.spec.vm);
+        let warnings = is_archive.then_some(warning).into_iter().collect();
+        DeletePreview { warnings, ..DeletePreview::default() }
+    }
+}
+
+/// A scan may list an archive before its volume is known to need it, as after a state restore.
+fn check_not_archive_of_volume(request: &Request<'_>, backup: &Object<Backup>) -> Result<()> {
+    let Some(data) = backup.status.data.as_ref().filter(|data| data.is_archive) else {
+        return Ok(());
+    };
+    let needs_it = |volume: &Object<Volume>| {
+        let is_stored = volume.status.archive.as_ref().is_some_and(|archive| {
+            archive.id == data.id && archive.repository == backup.spec.repository
+        });
+        is_stored || volume.meta.uid == data.vm_uid && volume.status.is_being_searched()
+    };
+    let volumes = object::list::<Volume>(request.state, request.scope::<Volume>());
+    let Some(volume) = volumes.into_iter().find(needs_it) else { return Ok(()) };
+    let (name, volume) = (backup.name(), volume.name());
+    Err(Error::conflict(format!("backup \"{name}\" is the archive of volume \"{volume}\""))
+        .hint("--force removes it from the list of backups, and keeps its data"))
+}
+
+/// Whether the cluster version allows the records of [`BACKUP_INTEGRITY`].
+pub(crate) fn has_integrity_records(state: &Snapshot) -> bool {
+    version::require(state, BACKUP_INTEGRITY, "").is_ok()
+}
+
+fn check_excluded_disks(state: &Snapshot, disks: &[Name]) -> Result<()> {
+    if disks.len() > EXCLUDED_MAX {
+        let message = format!("at most {EXCLUDED_MAX} disks can be excluded");
+        return Err(Error::invalid("spec.exclude_disks", message));
+    }
+    if disks.is_empty() {
+        return Ok(());
+    }
+    version::require(state, BACKUP_INTEGRITY, "excluding a disk")
+}
+
+/// The VM with only the disks that are backed up.
+fn without_excluded(vm: &Object<Vm>, spec: &BackupSpec) -> Result<Object<Vm>> {
+    let names: Vec<&str> = vm.spec.disks.iter().map(|disk| disk.name.as_str()).collect();
+    if let Some(unknown) = spec.exclude_disks.iter().find(|name| !names.contains(&name.as_str())) {
+        let message = format!("VM \"{}\" has no disk \"{unknown}\"", vm.name());
+        return Err(Error::invalid("spec.exclude_disks", message)
+            .hint(format!("its disks are: {}", names.join(", "))));
+    }
+    let mut reduced = vm.clone();
+    reduced.spec.disks.retain(|disk| !spec.exclude_disks.contains(&disk.name));
+    Ok(reduced)
 }
 
 /// Requires that no volume reads from the backup, now or at commit.
@@ -135,12 +220,12 @@ fn check_bandwidth(bandwidth: Option<Bytes>) -> Result<()> {
 }
 
 /// Checks that the VM can be backed up now, and returns its node.
-fn check_source<'a>(
+fn check_source(
     state: &Snapshot,
     txn: &mut Txn,
     project: &ProjectRef,
-    vm: &'a Object<Vm>,
-) -> Result<&'a Name> {
+    vm: &Object<Vm>,
+) -> Result<Name> {
     vm.spec.driver.require(Capability::Backups)?;
     let name = vm.name();
     vm::check_not_deleting_or_migrating(vm)?;
@@ -159,7 +244,8 @@ fn check_source<'a>(
     require_no_running_backup(state, txn, vm)?;
     restore::check_disks(state, project, vm, restore::check_not_being_written)?;
     restore::check_disks(state, project, vm, crate::storage::archive::check_present)?;
-    Ok(node)
+    restore::check_disks(state, project, vm, crate::storage::volume_search::check_found)?;
+    Ok(node.clone())
 }
 
 /// Requires that the VM is not being backed up, now or at commit.
@@ -263,7 +349,12 @@ pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time
     if backup.status.is_unfinished() {
         return follow_vm(state, backup_key, &project, &backup);
     }
-    if backup.meta.deleting.is_some() {
+    if let Some(txn) = pin::cancel_deletion(state, backup_key, &project, &backup)? {
+        return Ok(Plan::commit(txn));
+    }
+    // A pin must not keep the VM waiting, so the assignment of the creation ends first.
+    let is_pinning = pin::is_pending(&backup) && !is_assigned_to_vm_node(state, backup_key);
+    if backup.meta.deleting.is_some() || is_pinning {
         return repository::keep_assigned(
             state,
             backup_key,
@@ -275,6 +366,11 @@ pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time
     Ok(location.map(|_| Plan::commit(unassign(state, backup_key))).unwrap_or_default())
 }
 
+fn is_assigned_to_vm_node(state: &Snapshot, backup_key: &str) -> bool {
+    let location = state.get(&store_key::section(backup_key, LOCATION));
+    location.is_some_and(|record| record.index.iter().any(|(name, _)| name == index::BACKING_UP))
+}
+
 /// Keeps an unfinished backup on its VM's node, also after a failover. Only that node can remove
 /// the backup's traces from the guest, so this includes a cancelled backup.
 fn follow_vm(
@@ -284,9 +380,8 @@ fn follow_vm(
     backup: &Object<Backup>,
 ) -> Result<Plan> {
     let vm = object::get::<Vm>(state, Some(project.uid), backup.spec.vm.as_str())?;
-    let is_source =
-        |vm: &Object<Vm>| backup.status.source.is_some_and(|it| it.vm_uid == vm.meta.uid);
-    let Some(vm) = vm.filter(is_source) else {
+    let source_uid = backup.status.source.as_ref().map(|source| source.vm_uid);
+    let Some(vm) = vm.filter(|vm| Some(vm.meta.uid) == source_uid) else {
         let mut txn = unassign(state, backup_key);
         require_unchanged_record(&mut txn, state, &store_key::section(backup_key, "data"));
         let error = Error::conflict(format!("VM \"{}\" was deleted", backup.spec.vm));
@@ -308,13 +403,24 @@ pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) 
     }
     let backup = object::get::<Backup>(state, Some(project.uid), &task.spec.target.name)?;
     let backup = backup.filter(|backup| backup.meta.uid == task.spec.target.uid);
-    if task.spec.action == Action::Delete
-        && let Some(error) = backup.and_then(|backup| backup.status.delete_error)
-    {
-        let hint = "the deletion is retried; to leave the data in the repository, use --force";
-        return Ok(Verdict::Failed(error.hint(hint)));
+    match (task.spec.action, backup) {
+        (Action::Pin, Some(backup)) => return Ok(pin::verdict(state, project, &backup)),
+        (Action::Delete, Some(backup)) if backup.meta.deleting.is_none() => {
+            return Ok(Verdict::Failed(pin::refusal(&backup)));
+        }
+        (Action::Delete, Some(backup)) => {
+            if let Some(error) = backup.status.delete_error {
+                let hint = "the deletion is retried; to leave the data in the repository, use \
+                            --force";
+                return Ok(Verdict::Failed(error.hint(hint)));
+            }
+        }
+        _ => {}
     }
     goal::evaluate_target::<Backup>(state, project, task, |_, backup| {
+        if pin::is_pending(backup) {
+            return pin::verdict(state, project, backup);
+        }
         // The VM can be migrated or backed up again only once the assignment is gone.
         if backup.status.location.is_some() {
             return Verdict::Wait;

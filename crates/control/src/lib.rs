@@ -66,7 +66,7 @@ pub mod monitoring;
 pub mod network;
 pub mod plan;
 mod planners;
-mod reference;
+pub mod reference;
 pub mod rename;
 pub mod storage;
 pub mod task;

@@ -92,7 +92,7 @@ impl Resource for Network {
         if !users.is_empty() {
             let list = display_keys(&users);
             return Err(Error::conflict(format!("network \"{name}\" is used by {list}"))
-                .hint("delete them or move their NICs first"));
+                .hint("move their NICs to another network first"));
         }
         let (key, value) = row(index::NETWORK, &old.meta.uid);
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));

@@ -7,14 +7,14 @@ use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use crate::compute::capacity;
 use crate::compute::scheduler::NodeCache;
 use crate::events::{self, CONTROL, EventDraft};
-use crate::index;
 use crate::kind::{hooks_of_key, storage};
 use crate::plan::Plan;
 use crate::tenancy::quota;
+use crate::{admission, index, reference};
 
 const AUDIT_INTERVAL: Seconds = Seconds(3600);
-/// Retry delay for a plan that exceeds a quota.
-const QUOTA_RETRY_DELAY: Seconds = Seconds(60);
+/// Retry delay for a plan that exceeds a quota or would break a reference.
+const REFUSED_RETRY_DELAY: Seconds = Seconds(60);
 
 /// The keys of all objects, for the first round after startup.
 pub fn object_keys(state: &Snapshot) -> Vec<Key> {
@@ -59,17 +59,17 @@ fn plan(state: &Snapshot, object_key: &Key, now: Time, node_cache: &mut NodeCach
     let planner = hooks_of_key(name).and_then(|hooks| hooks.planner);
     let plan =
         planner.map_or_else(|| Ok(Plan::default()), |plan| plan(state, name, now, node_cache));
-    charge_quotas(state, name, Plan::or_idle(name, plan), now)
+    finalize(state, name, Plan::or_idle(name, plan), now)
 }
 
-/// Charges a plan's changes to quotas. A plan that exceeds a quota is postponed.
-fn charge_quotas(state: &Snapshot, object_key: &str, mut plan: Plan, now: Time) -> Plan {
+/// Applies [`admission::finalize`] to a plan, and postpones it if that fails.
+fn finalize(state: &Snapshot, object_key: &str, mut plan: Plan, now: Time) -> Plan {
     let Some(txn) = &mut plan.txn else { return plan };
-    match quota::charge(state, txn, now) {
+    match admission::finalize(state, txn, now) {
         Ok(()) => plan,
         Err(error) => {
             tracing::warn!(%error, object_key, "plan postponed");
-            Plan::wake(now.plus(QUOTA_RETRY_DELAY))
+            Plan::wake(now.plus(REFUSED_RETRY_DELAY))
         }
     }
 }
@@ -86,8 +86,13 @@ pub fn related(state: &Snapshot, object_key: &Key) -> Vec<Key> {
 }
 
 /// Compares every node's counters with its VMs' allocations and reports differences as events. Also
-/// corrects the quota counters. Run it at startup and at the plan's `wake` time.
+/// corrects the quota counters, and binds the references that an older version has stored. Run it
+/// at startup and at the plan's `wake` time.
 pub fn audit(state: &Snapshot, now: Time) -> Plan {
+    let binding = Plan::or_idle("", reference::bind_stored(state, now).map(Plan::commit));
+    if binding.txn.is_some() {
+        return Plan { wake: Some(now.plus(Seconds(1))), ..binding };
+    }
     let mut txn = Txn::new();
     let reported: Result<()> = object::list::<Node>(state, None).iter().try_for_each(|node| {
         capacity::recount(state, node.name()).into_iter().try_for_each(

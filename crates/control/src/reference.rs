@@ -1,14 +1,33 @@
 //! Resolves references by name in specs. Errors name the field, and a precondition requires that
 //! the referenced object is unchanged at commit.
+//!
+//! A stored name always stands for the object that it was resolved to. [`enforce`] binds it to that
+//! object's UID, and applies the kind's rule when the object is deleted.
+
+mod binding;
+mod deletion;
+mod migration;
 
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::storage::image::{ImageSource, ImageState};
-use novacron_model::{Error, Group, Image, Kind, Name, Network, Object, Pool, Result, key};
+use novacron_model::{Error, Group, Image, Kind, Name, Network, Object, Pool, Result, Time, key};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{ProjectRef, Request, require_unchanged};
 use crate::storage::pending_image;
+
+pub(crate) use binding::{referrers, target_uids};
+pub(crate) use deletion::check_unused_by_versions;
+pub use deletion::describe_effects;
+pub(crate) use migration::bind_stored;
+
+/// Adds the effects of a transaction on references to it. Fails if it deletes an object that
+/// another one needs.
+pub(crate) fn enforce(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
+    deletion::release_deleted(state, txn, now)?;
+    binding::bind_written(state, txn)
+}
 
 pub(crate) fn pool(state: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Result<()> {
     find::<Pool>(state, txn, None, name.as_str(), field).map(drop)

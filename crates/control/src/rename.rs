@@ -4,10 +4,12 @@
 //!
 //! | kind | also changes | refused while |
 //! |---|---|---|
-//! | VM | its snapshots, its volumes named `VM-DISK`, attachments | it is busy |
+//! | VM | its snapshots and backups, its volumes named `VM-DISK`, attachments | it is busy |
 //! | volume | its VM's disk, snapshots, the source of its copies | its VM runs |
 //! | snapshot | its children's parent, its VM's restore and schedule status | its VM is busy |
 //! | image, network, group | nothing | it is in use |
+//!
+//! The [generic references](crate::reference) to an object of any kind change too.
 //!
 //! Events, audit entries and finished tasks keep the name that the object had at the time.
 
@@ -20,12 +22,12 @@ use novacron_model::{
     Volume, key, network,
 };
 use novacron_store::version::RENAME;
-use novacron_store::{Precondition, Txn, object};
+use novacron_store::{Key, Precondition, Txn, object};
 
 use crate::admission::{Admitted, Request, check_not_deleting, display_keys};
 use crate::cluster::member::version;
 use crate::events::display_ref;
-use crate::index;
+use crate::{index, reference};
 use changes::Changes;
 
 pub(crate) use vm::record_snapshot;
@@ -106,7 +108,12 @@ fn rename_unused<K: Kind>(
     index_name: &str,
 ) -> Result<()> {
     let uid = old.meta.uid.to_string();
-    let users = changes.state.indexed(index_name, &uid, "");
+    reference::check_unused_by_versions(changes.state, &old.reference())?;
+    let mut users = changes.state.indexed(index_name, &uid, "");
+    // The stored versions of a template do not change.
+    let referrers = reference::referrers(changes.state, old.meta.uid).into_iter();
+    let is_template = |key: &Key| KindId::of_key(key.as_str()) == Some(KindId::Template);
+    users.extend(referrers.map(|referrer| referrer.key).filter(is_template));
     if !users.is_empty() {
         let (target, users) = (display_ref(&old.reference()), display_keys(&users));
         return Err(Error::conflict(format!("{target} is used by {users}"))

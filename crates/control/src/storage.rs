@@ -14,3 +14,4 @@ pub(crate) mod vm_image;
 pub mod volume;
 pub(crate) mod volume_copy;
 pub mod volume_move;
+pub(crate) mod volume_search;

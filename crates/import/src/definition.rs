@@ -76,6 +76,8 @@ pub struct Disk {
     pub source: Option<String>,
     /// In bytes, if the source states it.
     pub size: Option<u64>,
+    /// QEMU's name of the format, if the source states it other than by a file extension.
+    pub format: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -197,7 +199,15 @@ impl Definition {
             bus: Bus::Sata,
             source: source.map(str::to_owned),
             size,
+            format: None,
         });
+    }
+
+    /// Sets the format of the disk that was added last.
+    pub(crate) fn set_disk_format(&mut self, format: Option<&str>) {
+        if let Some(disk) = self.disks.last_mut() {
+            disk.format = format.map(printable);
+        }
     }
 
     /// Adds an empty drive. `medium` is the image that the source has in it.

@@ -174,7 +174,10 @@ fn drive(
     } else {
         let size = options.remove("size").map(|size| disk_size(slot, size)).transpose()?;
         vm.add_disk(slot, controller, Some(volume), size);
-        options.retain(|key, _| !matches!(*key, "media" | "format"));
+        // Volumes of LVM, ZFS and Ceph have no extension, and neither have host devices.
+        let is_raw = volume.starts_with("/dev/") || !volume.contains('.');
+        vm.set_disk_format(options.remove("format").or(is_raw.then_some("raw")));
+        options.remove("media");
         vm.dropped_names(&format!("{slot} options"), options.keys());
     }
     Ok(())

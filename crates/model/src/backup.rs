@@ -4,10 +4,12 @@ pub mod boot_test;
 pub mod dr_plan;
 pub mod job;
 pub mod key;
+pub mod order;
 pub mod policy;
 pub mod repository;
 pub mod restore;
 pub mod retention;
+pub mod s3_url;
 pub mod schedule;
 
 use std::collections::BTreeMap;
@@ -20,8 +22,8 @@ use self::restore::{BackupAttachRequest, BackupRestoreRequest};
 use crate::compute::vm::VmSpec;
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    VerbResponse, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Body, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -32,6 +34,12 @@ use crate::units::{Bytes, Time};
 /// The section that holds a backup's [`VmDefinition`]. The API never returns it, because cloud-init
 /// data often holds secrets.
 pub const DEFINITION: &str = "definition";
+/// The status section with the [`BackupPin`].
+pub const PIN: &str = "pin";
+/// The status section with [`BackupStatus::missing_at`].
+pub const MISSING_AT: &str = "missing_at";
+/// The status section with [`BackupStatus::unreadable_id`].
+pub const UNREADABLE_ID: &str = "unreadable_id";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backup;
@@ -50,23 +58,38 @@ impl Kind for Backup {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[
+            Reference::new("vm", KindId::Vm, OnDelete::Keep),
+            Reference::new("repository", KindId::Repository, OnDelete::ByAdmission),
+            Reference::new("key", KindId::BackupKey, OnDelete::ByAdmission),
+        ],
         agent: AgentWork::BackupActor,
     };
     type Spec = BackupSpec;
     type Status = BackupStatus;
 
-    fn summarize(meta: &Meta, _spec: &BackupSpec, status: &mut BackupStatus) {
+    fn summarize(meta: &Meta, spec: &BackupSpec, status: &mut BackupStatus) {
         let message = |error: &Error| error.message.clone();
         let is_damaged = status.verification.is_some_and(|verification| !verification.intact);
         (status.state, status.reason) = match (&status.data, &status.error) {
             _ if meta.deleting.is_some() => {
                 (BackupState::Deleting, status.delete_error.as_ref().map(message))
             }
+            (Some(_), _) if status.missing_at.is_some() => {
+                let reason = format!("repository \"{}\" does not list it", spec.repository);
+                (BackupState::Missing, Some(reason))
+            }
             (Some(_), _) if is_damaged => {
                 let reason = "verification found damaged or missing data";
                 (BackupState::Damaged, Some(reason.to_owned()))
             }
-            (Some(_), _) => (BackupState::Ready, None),
+            (Some(_), _) => {
+                let error = status.pin.as_ref().and_then(|pin| pin.error.as_ref());
+                (BackupState::Ready, error.map(|error| format!("its pin is not stored: {error}")))
+            }
+            (None, Some(error)) if status.unreadable_id.is_some() => {
+                (BackupState::Damaged, Some(message(error)))
+            }
             (None, Some(error)) => (BackupState::Failed, Some(message(error))),
             (None, None) => (BackupState::Creating, None),
         };
@@ -86,6 +109,8 @@ const VERBS: &[Verb] = &[
         Some(Body::optional::<BackupAttachRequest>()),
         VerbResponse::Task,
     ),
+    Verb::new("pin", "Protects the backup and its copies from deletion.", None, VerbResponse::Task),
+    Verb::new("unpin", "Removes the pin from the backup and its copies.", None, VerbResponse::Task),
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -106,6 +131,29 @@ pub struct BackupSpec {
     /// and maximum is a share of half the free space in the node's data directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scratch_limit: Option<Bytes>,
+    /// The names of the VM's disks that are left out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub exclude_disks: Vec<Name>,
+    /// Neither a user nor a policy can delete it. The pin is stored in the repository.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pinned: bool,
+}
+
+impl BackupSpec {
+    /// A backup of all disks, without limits.
+    pub fn new(vm: Name, repository: Name, key: Name) -> Self {
+        Self {
+            vm,
+            repository,
+            key,
+            bandwidth: None,
+            rescan: false,
+            scratch_limit: None,
+            exclude_disks: Vec::new(),
+            pinned: false,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -138,6 +186,16 @@ pub struct BackupStatus {
     /// The latest boot test that passed or failed. Writer: the boot test controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_test: Option<boot_test::BootTestResult>,
+    /// Writer: the agent of `location.node`, or a scan.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pin: Option<BackupPin>,
+    /// When a scan first failed to find it. Writer: the backup job controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_at: Option<Time>,
+    /// The id of a backup whose manifest is damaged, so that nothing else is known of it. Writer:
+    /// the scan that found it; once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreadable_id: Option<Uuid>,
 }
 
 impl BackupStatus {
@@ -145,6 +203,25 @@ impl BackupStatus {
     pub fn is_unfinished(&self) -> bool {
         self.data.is_none() && self.error.is_none()
     }
+
+    /// The id of its object in the repository, if it is known to have one.
+    pub fn stored_id(&self) -> Option<Uuid> {
+        self.data.as_ref().map(|data| data.id).or(self.unreadable_id)
+    }
+
+    /// Whether the repository holds a pin of it.
+    pub fn is_pin_stored(&self) -> bool {
+        self.pin.as_ref().is_some_and(|pin| pin.stored)
+    }
+}
+
+/// The state of a backup's pin in its repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupPin {
+    pub stored: bool,
+    /// Why the last attempt to add or remove the pin failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<Error>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -157,13 +234,18 @@ pub enum BackupState {
     Damaged,
     Failed,
     Deleting,
+    /// A scan did not find it in its repository.
+    Missing,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupSource {
     pub vm_uid: Uuid,
     /// The repository held no backup of this VM when this one was requested.
     pub first: bool,
+    /// Becomes [`BackupData::predecessors`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub predecessors: Vec<Uuid>,
 }
 
 /// A complete backup. It can be restored without any other.
@@ -184,6 +266,14 @@ pub struct BackupData {
     /// Added to the repository, after deduplication and compression.
     pub stored: Bytes,
     pub duration_ms: u64,
+    /// The ids of up to 8 earlier backups of the VM, those with the latest times. They order
+    /// backups whose times come from a wrong clock.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub predecessors: Vec<Uuid>,
+    /// It is the archive of a volume that the project does not have, or a copy of an archive.
+    /// `spec.vm` and `vm_uid` are then those of the volume.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_archive: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

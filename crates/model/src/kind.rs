@@ -1,12 +1,14 @@
 //! The registry of resource kinds. See `docs/adding-a-resource.md`.
 
 mod descriptor;
+mod reference;
 mod verb;
 
 pub use descriptor::{
     AgentWork, Allows, Area, Descriptor, ProjectDeletion, Rbac, Redaction, TenantKind, Visibility,
     WriteCheck,
 };
+pub use reference::{OnDelete, Reference};
 pub use verb::{Body, Schemas, Verb, VerbResponse, collect};
 
 use crate::meta::{Kind, Scope};

@@ -72,6 +72,7 @@ impl Kind for Network {
             applies: |spec| !spec["bridge"].is_null(),
         },
         project_deletion: ProjectDeletion::Blocks,
+        references: &[],
         agent: AgentWork::None,
     };
     type Spec = NetworkSpec;

@@ -88,6 +88,9 @@ pub struct CloneRequest {
     /// Desired run state of the new VM. Defaults to `stopped`.
     #[serde(default)]
     pub run: Run,
+    /// Give the new VM none of the original's labels, so that no selector matches it.
+    #[serde(default)]
+    pub no_labels: bool,
 }
 
 /// Body of `migrate`.
@@ -149,6 +152,9 @@ pub struct BalanceRequest {
 pub struct DeletePreview {
     pub goes: Vec<ObjectRef>,
     pub stays: Vec<ObjectRef>,
+    /// Other effects that the user should know before confirming.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Why the deletion would be refused now, with the options of the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<Error>,

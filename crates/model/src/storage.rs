@@ -10,3 +10,4 @@ pub mod snapshot;
 pub mod tiering;
 pub mod volume;
 pub mod volume_move;
+pub mod volume_search;

@@ -38,6 +38,7 @@ impl Kind for Task {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Cascades,
+        references: &[],
         agent: AgentWork::None,
     };
     type Spec = TaskSpec;
@@ -102,6 +103,10 @@ pub enum Action {
     Scan,
     /// Copies backups to another repository.
     Sync,
+    /// Repairs backups from another repository.
+    Repair,
+    /// Adds or removes the pin of a backup.
+    Pin,
     /// Runs a backup policy or a boot test.
     Run,
     /// Tests a DR plan.

@@ -28,7 +28,7 @@ impl Cidata for CidataDisks {
     async fn build(&self, guest: &CidataRequest) -> Result<PathBuf> {
         let path = self.path(guest.uid);
         let disk = cloud_init::build(
-            guest.uid,
+            guest.instance_id,
             &guest.name,
             &guest.cloud_init,
             guest.password.as_deref(),

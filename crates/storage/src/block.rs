@@ -22,9 +22,15 @@ use uuid::Uuid;
 
 pub use self::lvm::LvmThin;
 pub use self::rbd::Rbd;
-use crate::dir::{migration_owner, volume_size};
+use crate::dir::{migration_owner, records, volume_size};
 use crate::qemu_img::DiskCopy;
 use crate::{BackingImage, Claim, CopySource, QemuImg, Usage, VolumeRequest};
+
+/// Keys of [`Sharing::read_metadata`]: the latest claim, the task that created the volume here, and
+/// the volume's record.
+const CLAIM: &str = "novacron.claim";
+const INCOMING: &str = "novacron.incoming";
+const RECORD: &str = "novacron.record";
 
 /// The commands of a storage system, on volumes with plain names.
 #[async_trait]
@@ -75,9 +81,10 @@ pub trait Backend: Send + Sync + 'static {
 /// Keeps two hosts from writing to one volume.
 #[async_trait]
 pub trait Sharing: Send + Sync {
-    async fn read_claim(&self, name: &str) -> Result<Option<Claim>>;
+    /// A value that is stored with an existing volume. A clone inherits it.
+    async fn read_metadata(&self, name: &str, key: &str) -> Result<Option<String>>;
 
-    async fn write_claim(&self, name: &str, claim: &Claim) -> Result<()>;
+    async fn write_metadata(&self, name: &str, key: &str, value: &str) -> Result<()>;
 
     /// Makes the storage system reject all further I/O of the clients that have the volume open.
     async fn evict_clients(&self, name: &str) -> Result<()>;
@@ -154,6 +161,11 @@ impl BlockPool {
         let (size, partial) = (volume_size(wanted)?, self.partial_name(wanted.uid));
         self.backend.remove(&partial).await?;
         self.backend.create(&partial, size).await?;
+        if let Some(sharing) = self.backend.sharing()
+            && let Some(task) = migration_owner::read(&self.state_dir, wanted.uid)?
+        {
+            sharing.write_metadata(&partial, INCOMING, &task).await?;
+        }
         if let Some(base) = &wanted.base
             && let Err(error) = self.fill(&partial, base, size).await
         {
@@ -236,17 +248,18 @@ impl BlockPool {
     /// See [`crate::Pool::claim`].
     pub async fn claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {
         let Some(sharing) = self.backend.sharing() else { return Ok(()) };
-        let stored = sharing.read_claim(&self.name(uid)).await?;
+        let stored = read_claim(sharing, &self.name(uid)).await?;
         check_epoch(stored, claim)?;
         if stored == Some(*claim) {
             return Ok(());
         }
-        sharing.write_claim(&self.name(uid), claim).await
+        let value = format!("{}.{}", claim.vm, claim.epoch);
+        sharing.write_metadata(&self.name(uid), CLAIM, &value).await
     }
 
     pub async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {
         let Some(sharing) = self.backend.sharing() else { return Ok(()) };
-        check_epoch(sharing.read_claim(&self.name(uid)).await?, claim)
+        check_epoch(read_claim(sharing, &self.name(uid)).await?, claim)
     }
 
     /// See [`Sharing::evict_clients`].
@@ -255,28 +268,62 @@ impl BlockPool {
         sharing.evict_clients(&self.name(uid)).await
     }
 
-    /// See [`crate::Pool::prepare_incoming`]. A shared pool receives volumes only from moves, which
-    /// know that the volume is elsewhere, and which another node may have to undo.
+    /// See [`crate::Pool::read_record`].
+    pub async fn read_record(&self, uid: Uuid) -> Result<Option<String>> {
+        let Some(sharing) = self.sharing_of(uid).await? else {
+            return records::read(&self.state_dir, uid);
+        };
+        // The prefix tells the volume's own record from one that it has inherited as a clone.
+        let value = sharing.read_metadata(&self.name(uid), RECORD).await?;
+        Ok(value.and_then(|value| Some(value.strip_prefix(&uid.to_string())?.to_owned())))
+    }
+
+    /// See [`crate::Pool::write_record`]. Other hosts see it for as long as the volume exists.
+    pub async fn write_record(&self, uid: Uuid, text: Option<&str>) -> Result<()> {
+        if let Some((sharing, text)) = self.sharing_of(uid).await?.zip(text) {
+            sharing.write_metadata(&self.name(uid), RECORD, &format!("{uid}{text}")).await?;
+        }
+        records::write(&self.state_dir, uid, text)
+    }
+
+    /// Present if the volume exists and other hosts can open it.
+    async fn sharing_of(&self, uid: Uuid) -> Result<Option<&dyn Sharing>> {
+        let Some(sharing) = self.backend.sharing() else { return Ok(None) };
+        Ok(self.backend.size(&self.name(uid)).await?.map(|_| sharing))
+    }
+
+    /// See [`crate::Pool::prepare_incoming`].
     pub async fn prepare_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
-        if self.is_incoming(uid, task)? {
+        if self.is_incoming(uid, task).await? {
             self.delete_volume(uid).await?;
         } else if self.backend.size(&self.name(uid)).await?.is_some() {
             let message = format!("{}/{} already exists", self.location(), self.name(uid));
             return Err(Error::conflict(message)
-                .hint("check which copy belongs to the VM, and remove this one if it does not"));
+                .hint("rename it, and keep it until you know that it holds no newer data"));
         }
         migration_owner::expect(&self.state_dir, uid, &[], task)
     }
 
     /// Removes a volume if this task created it.
     pub async fn discard_incoming(&self, uid: Uuid, task: Uuid) -> Result<()> {
-        if self.is_incoming(uid, task)? { self.delete_volume(uid).await } else { Ok(()) }
+        if self.is_incoming(uid, task).await? { self.delete_volume(uid).await } else { Ok(()) }
     }
 
-    fn is_incoming(&self, uid: Uuid, task: Uuid) -> Result<bool> {
-        let is_shared = self.backend.sharing().is_some();
-        Ok(is_shared || migration_owner::created_by(&self.state_dir, uid, task)?)
+    /// Another node may have to undo a move into a shared pool, so the volume names its task too.
+    async fn is_incoming(&self, uid: Uuid, task: Uuid) -> Result<bool> {
+        if migration_owner::created_by(&self.state_dir, uid, task)? {
+            return Ok(true);
+        }
+        let Some(sharing) = self.sharing_of(uid).await? else { return Ok(false) };
+        Ok(sharing.read_metadata(&self.name(uid), INCOMING).await? == Some(task.to_string()))
     }
+}
+
+async fn read_claim(sharing: &dyn Sharing, name: &str) -> Result<Option<Claim>> {
+    Ok(sharing.read_metadata(name, CLAIM).await?.and_then(|text| {
+        let (vm, epoch) = text.split_once('.')?;
+        Some(Claim { vm: vm.parse().ok()?, epoch: epoch.parse().ok()? })
+    }))
 }
 
 fn raw(source: DiskSource) -> DiskLayers {

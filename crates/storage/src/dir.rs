@@ -2,10 +2,12 @@
 //!
 //! ```text
 //!  PATH/novacron-pool          marks this directory as a pool; locked while it is open
+//!  PATH/novacron-pool-uid      the UID of a node-local pool with its own path
 //!  PATH/images/UID/            an image's files, read-only
 //!  PATH/volumes/UID.FORMAT     a volume
 //!  PATH/epochs/UID/            the epoch of a volume's latest claim (shared pools only)
 //!  PATH/coming/UID             the migration that created a volume here
+//!  PATH/records/UID            the state of a volume's content
 //!  PATH/incoming/              files being created; renamed out of here when complete
 //!  PATH/incoming/NODE/         the same, for one node of a shared pool
 //! ```
@@ -18,6 +20,7 @@ mod copy;
 pub(crate) mod files;
 pub mod marker;
 pub(crate) mod migration_owner;
+pub(crate) mod records;
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -50,6 +53,8 @@ pub const UPLOAD: &str = "upload.json";
 #[derive(Debug, Clone)]
 pub struct DirPool {
     inner: Arc<Inner>,
+    /// The UID that the directory of a node-local pool must have.
+    uid: Option<Uuid>,
 }
 
 #[derive(Debug)]
@@ -88,7 +93,31 @@ impl DirPool {
             }
             marker.lock_shared().map_err(io_error::at(&path, "lock"))?;
             let (share, marker) = (None, Some(marker));
-            Ok(Self { inner: Arc::new(Inner { path, incoming, qemu_img, share, _marker: marker }) })
+            let inner = Arc::new(Inner { path, incoming, qemu_img, share, _marker: marker });
+            Ok(Self { inner, uid: None })
+        })
+        .await
+    }
+
+    /// The UID that [`Self::identify`] has left in a directory.
+    pub async fn read_uid(path: PathBuf) -> Result<Option<Uuid>> {
+        blocking(move || marker::read_uid(&path)).await
+    }
+
+    /// Records the UID of a node-local pool in its directory, and requires it there from now on.
+    pub async fn identify(self, uid: Uuid) -> Result<Self> {
+        let path = self.inner.path.clone();
+        blocking(move || marker::write_uid(&path, uid)).await?;
+        Ok(Self { uid: Some(uid), ..self })
+    }
+
+    /// Checks that the directory is still the pool's. Call it before writing or deleting, and
+    /// before taking the absence of a file for a fact.
+    async fn verify(&self) -> Result<()> {
+        let (path, share, uid) = (self.inner.path.clone(), self.inner.share.clone(), self.uid);
+        blocking(move || match share {
+            Some(share) => marker::check_shared(&path, &share),
+            None => marker::check_local(&path, uid),
         })
         .await
     }
@@ -120,7 +149,8 @@ impl DirPool {
             let incoming = share.incoming(&path);
             remove_leftovers(&incoming)?;
             let share = Some(share);
-            Ok(Self { inner: Arc::new(Inner { path, incoming, qemu_img, share, _marker: None }) })
+            let inner = Arc::new(Inner { path, incoming, qemu_img, share, _marker: None });
+            Ok(Self { inner, uid: None })
         })
         .await
     }
@@ -135,7 +165,8 @@ impl DirPool {
 
     /// Creates a separate work directory for a volume. A `qemu-img` that briefly outlives a killed
     /// daemon then has nowhere to write once the directory has been cleaned up.
-    fn create_work_dir(&self, volume: Uuid) -> Result<WorkDir> {
+    async fn create_work_dir(&self, volume: Uuid) -> Result<WorkDir> {
+        self.verify().await?;
         // Use a unique name: a step of a cancelled attempt may still be running.
         WorkDir::new(self.inner.incoming.join(format!("{volume}-{}", Uuid::now_v7())))
     }
@@ -212,6 +243,7 @@ impl Pool for DirPool {
     }
 
     async fn usage(&self) -> Result<Usage> {
+        self.verify().await?;
         let (path, share) = (self.inner.path.clone(), self.inner.share.clone());
         blocking(move || {
             match share {
@@ -231,7 +263,7 @@ impl Pool for DirPool {
         if path.exists() {
             return Ok(path);
         }
-        let work_dir = self.create_work_dir(wanted.uid)?;
+        let work_dir = self.create_work_dir(wanted.uid).await?;
         self.make_volume(wanted, &work_dir.file()).await?;
         work_dir.finish(path).await
     }
@@ -246,7 +278,7 @@ impl Pool for DirPool {
         if path.exists() {
             return Ok(path);
         }
-        let work_dir = self.create_work_dir(wanted.uid)?;
+        let work_dir = self.create_work_dir(wanted.uid).await?;
         self.copy_volume(wanted, original, &work_dir.file(), progress).await?;
         work_dir.finish(path).await
     }
@@ -256,6 +288,7 @@ impl Pool for DirPool {
         if path.exists() {
             return Ok(path);
         }
+        self.verify().await?;
         Err(Error::unavailable(format!("the volume's file {} is missing", path.display()))
             .hint("check that the pool's disk is mounted and that the file was not removed"))
     }
@@ -322,12 +355,14 @@ impl Pool for DirPool {
     }
 
     async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+        self.verify().await?;
         let paths = FORMATS.map(|format| self.volume_path(uid, format));
         let pool = self.inner.path.clone();
         blocking(move || migration_owner::expect(&pool, uid, &paths, migration)).await
     }
 
     async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+        self.verify().await?;
         let pool = self.inner.path.clone();
         if blocking(move || migration_owner::created_by(&pool, uid, migration)).await? {
             return self.delete_volume(uid).await;
@@ -336,6 +371,7 @@ impl Pool for DirPool {
     }
 
     async fn delete_volume(&self, uid: Uuid) -> Result<()> {
+        self.verify().await?;
         let paths = FORMATS.map(|format| self.volume_path(uid, format));
         let pool = self.inner.path.clone();
         blocking(move || {
@@ -347,11 +383,24 @@ impl Pool for DirPool {
         .await
     }
 
+    async fn read_record(&self, uid: Uuid) -> Result<Option<String>> {
+        self.verify().await?;
+        let pool = self.inner.path.clone();
+        blocking(move || records::read(&pool, uid)).await
+    }
+
+    async fn write_record(&self, uid: Uuid, text: Option<String>) -> Result<()> {
+        self.verify().await?;
+        let pool = self.inner.path.clone();
+        blocking(move || records::write(&pool, uid, text.as_deref())).await
+    }
+
     fn staging(&self, image: Uuid) -> PathBuf {
         self.inner.incoming.join(image.to_string())
     }
 
     async fn publish_image(&self, image: Uuid, files: &Path) -> Result<()> {
+        self.verify().await?;
         let (from, to) = (files.to_owned(), self.image_path(image));
         let staging = self.staging(image);
         blocking(move || {
@@ -371,6 +420,7 @@ impl Pool for DirPool {
     }
 
     async fn delete_image(&self, image: Uuid) -> Result<()> {
+        self.verify().await?;
         let (path, staging) = (self.image_path(image), self.staging(image));
         let trash = self.inner.incoming.join(format!("deleted-{image}"));
         let dir = self.inner.path.join("images");

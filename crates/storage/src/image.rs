@@ -34,6 +34,7 @@ mod receive;
 mod record;
 mod sink;
 mod sparse;
+mod tables;
 pub(crate) mod transfer;
 mod upload;
 mod vhdx;
@@ -48,7 +49,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes as Chunk;
 use futures::stream::BoxStream;
-use novacron_model::storage::image::Uploaded;
+use novacron_model::storage::image::{ImageFormat, Uploaded};
 use novacron_model::task::{Live, step as steps};
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
@@ -302,6 +303,16 @@ impl Importer {
     /// Builds the image from its received source. An error leaves nothing behind; if the future is
     /// dropped, the call can be repeated.
     pub async fn finish(&self, image: Uuid, progress: Progress<'_>) -> Result<ImageFiles> {
+        self.finish_as(image, None, progress).await
+    }
+
+    /// Like [`Self::finish`], for a source that must have `format`. A raw one is not inspected.
+    pub async fn finish_as(
+        &self,
+        image: Uuid,
+        format: Option<ImageFormat>,
+        progress: Progress<'_>,
+    ) -> Result<ImageFiles> {
         let _busy = self.busy.lock_image(image)?;
         if let Some(files) = ImageFiles::open(&*self.pool, image).await? {
             return Ok(files);
@@ -310,7 +321,7 @@ impl Importer {
         let Some(received) = receive::received_source(&staging)? else {
             return Err(Error::conflict("the image's content has not been received yet"));
         };
-        if let Err(error) = self.make(image, &staging, &received, progress).await {
+        if let Err(error) = self.make(image, &staging, &received, format, progress).await {
             self.pool.delete_image(image).await?;
             return Err(error);
         }

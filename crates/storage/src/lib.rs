@@ -162,6 +162,12 @@ pub trait Pool: Send + Sync + 'static {
     /// Removes a volume; succeeds if it does not exist. The volume must not be in use.
     async fn delete_volume(&self, uid: Uuid) -> Result<()>;
 
+    /// The text of the last [`Pool::write_record`] for this volume.
+    async fn read_record(&self, uid: Uuid) -> Result<Option<String>>;
+
+    /// Replaces or removes a text that is kept for a volume, whether or not its file exists.
+    async fn write_record(&self, uid: Uuid, text: Option<String>) -> Result<()>;
+
     /// The staging directory in which this host assembles an image's files; it need not exist.
     /// Crash leftovers are removed when the pool is opened, except for fully received images.
     fn staging(&self, image: Uuid) -> PathBuf;

@@ -57,6 +57,15 @@ pub const NETWORK_INSPECTION: u32 = 5;
 pub const GUEST_AGENT_INSTALLATION: u32 = 5;
 /// Added the periodic check of repositories.
 pub const REPOSITORY_CHECKS: u32 = 5;
+/// Added the IDs of repositories, more forms of S3 URLs, pins, repairs, excluded disks, restores of
+/// damaged data, and the records of missing, unreadable and archived data.
+pub const BACKUP_INTEGRITY: u32 = 5;
+/// Added the search for volumes after the state was restored.
+pub const VOLUME_SEARCH: u32 = 5;
+/// Added VMs that set their SMBIOS UUID.
+pub const SMBIOS_UUID: u32 = 5;
+/// Added images that state the format of their source.
+pub const STATED_IMAGE_FORMAT: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

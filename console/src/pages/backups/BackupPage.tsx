@@ -10,8 +10,9 @@ import { bytes, dateTime, span, words } from '../../components/format'
 import { DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { POLICY_LABEL, RestoreButton } from './BackupsPage'
+import { listText } from './forms'
 import { Ago, announce, DialogButton, PageLink, Reason, Rows } from './parts'
-import { createObject, projectOf, startJob, timestamped } from './requests'
+import { createObject, projectOf, startJob, startVerb, timestamped } from './requests'
 
 export function BackupPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })
@@ -38,11 +39,15 @@ function Actions({ backup }: { backup: Backup }) {
   const [project, { name }] = [projectOf(backup), backup.meta]
   const verify = () => announce(`the verification of ${name}`, startJob(project, 'verify', { repository: backup.spec.repository, backup: name }))
   const bootTest = () => announce(`the boot test of ${name}`, createObject('boot-test', project, timestamped(backup.spec.vm), { backup: name }))
+  const pin = backup.spec.pinned ? 'unpin' : 'pin'
   return (
     <>
       <RestoreButton backup={backup} className="btn btn-primary" />
       <button type="button" className="btn" disabled={!backup.status.data} onClick={verify}>Verify</button>
       <button type="button" className="btn" disabled={!backup.status.data} onClick={bootTest}>Run a boot test</button>
+      <button type="button" className="btn" disabled={!backup.status.data} onClick={() => announce(`to ${pin} ${name}`, startVerb('backup', backup, pin))}>
+        {backup.spec.pinned ? 'Unpin' : 'Pin'}
+      </button>
       <DialogButton label="Delete" className="btn btn-danger">
         {(close) => <DeleteDialog targets={[refOf('backup', backup)]} onClose={close} onDone={() => void navigate({ to: '/p/$project/backups', params: { project } })} />}
       </DialogButton>
@@ -56,11 +61,13 @@ function Content({ backup }: { backup: Backup }) {
   return (
     <Panel title="Content" className="space-y-3">
       <DetailList details={[
-        ['VM', backup.spec.vm],
+        [data?.is_archive ? 'Archived volume' : 'VM', backup.spec.vm],
         ['Taken', data ? dateTime(data.taken) : <Dash />],
         ['Consistency', data ? [words(data.consistency), data.crash_reason].filter(Boolean).join(': ') : <Dash />],
         ['Repository', `${backup.spec.repository}, with key ${backup.spec.key}`],
         ['Policy', policy ? <PageLink to={`/p/${projectOf(backup)}/backup-policies/${policy}`}>{policy}</PageLink> : 'none; it does not expire'],
+        ['Pinned', backup.spec.pinned ? 'yes; it cannot be deleted' : 'no'],
+        ['Excluded disks', listText(backup.spec.exclude_disks) || 'none'],
         ['Transfer', data ? `read ${bytes(data.read)}, stored ${bytes(data.stored)}, in ${span(data.duration_ms)}` : <Dash />],
         ['Verified', verification ? <>{verification.intact ? 'intact' : 'damaged'}, <Ago time={verification.time} /></> : 'never'],
       ]} />

@@ -41,6 +41,7 @@ const COLUMNS: Column<Backup>[] = [
   { id: 'taken', title: 'Taken', width: '10.5rem', choice: 'shown', sort: (backup) => -Date.parse(takenAt(backup)), cell: (backup) => dateTime(takenAt(backup)) },
   { id: 'repository', title: 'Repository', width: '7rem', choice: 'shown', sort: (backup) => backup.spec.repository, cell: (backup) => backup.spec.repository },
   { id: 'policy', title: 'Policy', width: '7rem', choice: 'hidden', cell: (backup) => backup.meta.labels?.[POLICY_LABEL] ?? <Dash /> },
+  { id: 'pinned', title: 'Pinned', width: '5rem', choice: 'hidden', cell: (backup) => (backup.spec.pinned ? 'yes' : <Dash />) },
   { id: 'boot', title: 'Boot test', width: '6.5rem', choice: 'shown', sort: (backup) => backup.status.boot_test?.state ?? '', cell: bootTestOf },
   {
     id: 'stored', title: 'Stored', width: '6rem', right: true, choice: 'shown', sort: (backup) => backup.status.data?.stored ?? 0,

@@ -3,7 +3,7 @@ import { CommandLine } from '../../components/Copy'
 import { SelectField, TextField } from '../../components/Field'
 import { FormDialog } from '../../components/FormDialog'
 import { quantityField } from '../../components/quantityField'
-import { commandLine } from './forms'
+import { commandLine, items, repeated } from './forms'
 import { Check, choices, PageLink, useForm, useNames } from './parts'
 import { createObject, timestamped } from './requests'
 
@@ -13,13 +13,16 @@ export function NoRepository({ project }: { project: string }) {
 
 export function CreateBackup({ project, vm: given = '', onClose }: { project: string; vm?: string; onClose: () => void }) {
   const [vms, repositories] = [useNames('vm', project), useNames('repository')]
-  const { values, set, bind } = useForm({ vm: given, repository: '', name: '', bandwidth: '', rescan: false })
+  const { values, set, bind } = useForm({ vm: given, repository: '', name: '', bandwidth: '', excludeDisks: '', rescan: false, pinned: false })
   const vm = values.vm || (vms[0] ?? '')
   const repository = values.repository || (repositories[0] ?? '')
   const submit = () => createObject('backup', project, values.name || timestamped(vm), {
-    vm, repository, rescan: values.rescan, bandwidth: quantityField('spec.bandwidth', values.bandwidth, 'bandwidth'),
+    vm, repository, rescan: values.rescan, pinned: values.pinned, exclude_disks: items(values.excludeDisks),
+    bandwidth: quantityField('spec.bandwidth', values.bandwidth, 'bandwidth'),
   })
-  const command = commandLine(['backup', 'create', vm], [['repository', repository], ['name', values.name], ['bandwidth', values.bandwidth], ['rescan', values.rescan]])
+  const command = commandLine(['backup', 'create', vm], [
+    ['repository', repository], ['name', values.name], ['bandwidth', values.bandwidth], ...repeated('exclude-disk', values.excludeDisks), ['rescan', values.rescan], ['pin', values.pinned],
+  ])
   return (
     <FormDialog title="Create a backup" submit="Back up" onSubmit={submit} onClose={onClose} disabled={!vm || !repository}>
       {(problem) => repositories.length === 0 ? <NoRepository project={project} /> : (
@@ -28,6 +31,8 @@ export function CreateBackup({ project, vm: given = '', onClose }: { project: st
           <SelectField label="Repository" options={choices(repositories)} {...bind('repository', problem, 'spec.repository')} value={repository} />
           <TextField label="Name" placeholder="The VM's name and the time" {...bind('name', problem, 'meta.name')} />
           <TextField label="Bandwidth limit per second" placeholder="Unlimited" {...bind('bandwidth', problem, 'spec.bandwidth')} />
+          <TextField label="Excluded disks" placeholder="None" {...bind('excludeDisks', problem, 'spec.exclude_disks')} />
+          <Check label="Pin it, so that it cannot be deleted" checked={values.pinned} onChange={(pinned) => set({ pinned })} />
           <Check label="Read all data, not only the changed blocks" checked={values.rescan} onChange={(rescan) => set({ rescan })} />
           <CommandLine text={command} />
         </>

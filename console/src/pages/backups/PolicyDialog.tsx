@@ -31,6 +31,7 @@ export function PolicyDialog({ project, policy, onClose }: { project: string; po
             <TextField label="Time of day" placeholder="02:00" {...bind('at', problem, 'spec.schedule.at')} />
             <TextField label="Time zone" placeholder="Europe/Berlin" {...bind('timeZone', problem, 'spec.schedule.time_zone')} />
           </div>
+          <TextField label="Excluded disks" placeholder="None" hint="Disks with these names are left out of every VM" {...bind('excludeDisks', problem, 'spec.exclude_disks')} />
           <TextField label="Repeat every" placeholder="Once a day" hint="From 1m to 12h" {...bind('every', problem, 'spec.schedule.every')} />
           <fieldset className="flex flex-wrap gap-x-3">
             <legend className="mb-1 font-medium">Only on</legend>

@@ -9,16 +9,18 @@ import { DetailList, Loaded, Meter, Page, Panel } from '../../components/Page'
 import { sentence } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 import { POLICY_LABEL } from './BackupsPage'
-import { interval, pairsText, retentionText, scheduleText } from './forms'
+import { interval, listText, pairsText, retentionText, scheduleText } from './forms'
 import { Ago, announce, DialogButton, PageLink, Reason, Rows } from './parts'
 import { PolicyDialog } from './PolicyDialog'
+import { PruneDialog } from './PruneDialog'
 import { patchSpec, projectOf, startVerb } from './requests'
 import { Timeline } from './Timeline'
 
 export function PolicyPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })
   const query = useObject('backup-policy', project, name)
-  const backups = (useList('backup', project).data?.items ?? []).filter(({ meta }) => meta.labels?.[POLICY_LABEL] === name)
+  const uid = query.data?.meta.uid
+  const backups = (useList('backup', project).data?.items ?? []).filter(({ meta: { labels } }) => labels?.[POLICY_LABEL] === name && (labels[`${POLICY_LABEL}-uid`] ?? uid) === uid)
   return (
     <Page title={name} extra={query.data && <StateMark state={query.data.status.state} />} actions={query.data && <Actions policy={query.data} />}>
       <Loaded query={query}>
@@ -48,6 +50,7 @@ function Actions({ policy }: { policy: BackupPolicy }) {
         Run now
       </button>
       <button type="button" className="btn" onClick={toggle}>{paused ? 'Resume' : 'Pause'}</button>
+      <DialogButton label="Prune" disabled={Boolean(policy.status.run)}>{(close) => <PruneDialog policy={policy} onClose={close} />}</DialogButton>
       <DialogButton label="Edit">{(close) => <PolicyDialog project={projectOf(policy)} policy={policy} onClose={close} />}</DialogButton>
     </>
   )
@@ -60,6 +63,7 @@ function Settings({ policy }: { policy: BackupPolicy }) {
     <Panel title="Settings" className="space-y-3">
       <DetailList details={[
         ['Selects', pairsText(Object.entries(spec.selector)) || 'all VMs'],
+        ['Excluded disks', listText(spec.exclude_disks) || 'none'],
         ['Schedule', scheduleText(policy)],
         ['Next run', status.coverage?.next ? dateTime(status.coverage.next) : <Dash />],
         ['Keeps', retentionText(policy)],

@@ -15,7 +15,7 @@ import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { announce, DialogButton } from './parts'
-import { RepositoryDialog, SyncDialog } from './RepositoryDialogs'
+import { RepairDialog, RepositoryDialog, SyncDialog } from './RepositoryDialogs'
 import { startJob } from './requests'
 
 const COLUMNS: Column<Repository>[] = [
@@ -41,6 +41,7 @@ function LastJob({ name }: { name: string }) {
   const { state, result } = job.status
   const summaries = result && {
     verify: `read ${bytes(result.verified)}`, prune: `${bytes(result.usage)} in use`, scan: `found ${result.backups}`, sync: `copied ${result.copied}`,
+    repair: `repaired ${'repaired_backups' in result ? result.repaired_backups.length : 0}`,
   }
   const summary = state === 'succeeded' ? summaries?.[job.spec.operation] : state
   return <StateMark state={state === 'running' ? 'in_progress' : state} word={`${job.spec.operation}: ${summary ?? ''}`} title={result?.error?.message} />
@@ -48,7 +49,7 @@ function LastJob({ name }: { name: string }) {
 
 function Actions({ repository }: { repository: Repository }) {
   const [project, system] = [useProject(), useSystemRole()]
-  const [dialog, setDialog] = useState<'sync' | 'credentials'>()
+  const [dialog, setDialog] = useState<'sync' | 'repair' | 'edit'>()
   const { name } = repository.meta
   const job = (label: string, operation: string, noun: string): MenuItem => ({
     label, onSelect: () => announce(`the ${noun} of ${name}`, startJob(project, operation, { repository: name })),
@@ -56,14 +57,16 @@ function Actions({ repository }: { repository: Repository }) {
   const items: MenuItem[] = [
     job('Verify all data', 'verify', 'verification'), job('Prune unused data', 'prune', 'prune'), job('Scan for backups', 'scan', 'scan'),
     { label: 'Copy backups to …', onSelect: () => setDialog('sync') },
-    ...(system && repository.spec.s3 ? [{ label: 'Change credentials …', onSelect: () => setDialog('credentials') }] : []),
+    { label: 'Repair from a replica …', onSelect: () => setDialog('repair') },
+    ...(system ? [{ label: 'Edit …', onSelect: () => setDialog('edit') }] : []),
   ]
   return (
     <span className="flex justify-end">
       <Menu label={`More for ${name}`} className="btn btn-quiet btn-icon h-7 w-7" button={<Ellipsis size={14} aria-hidden="true" />} items={items} />
       {system && <RowDelete target={refOf('repository', repository)} />}
       {dialog === 'sync' && <SyncDialog project={project} from={name} onClose={() => setDialog(undefined)} />}
-      {dialog === 'credentials' && <RepositoryDialog repository={repository} onClose={() => setDialog(undefined)} />}
+      {dialog === 'repair' && <RepairDialog project={project} repository={name} onClose={() => setDialog(undefined)} />}
+      {dialog === 'edit' && <RepositoryDialog repository={repository} onClose={() => setDialog(undefined)} />}
     </span>
   )
 }

@@ -1,42 +1,65 @@
-// The forms that create a repository, change its credentials, and copy its backups to another one.
+// The forms that create or edit a repository, copy its backups to another one, and repair them.
 import type { Repository } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
+import { SelectField, TextArea, TextField } from '../../components/Field'
 import { FormDialog } from '../../components/FormDialog'
 import { quantityField } from '../../components/quantityField'
 import { commandLine } from './forms'
-import { choices, useForm, useNames } from './parts'
+import { Check, choices, useForm, useNames } from './parts'
 import { createObject, patchSpec, startJob } from './requests'
 
 const KINDS = [{ value: 'path', label: 'Directory' }, { value: 's3', label: 'S3 bucket' }]
 
 export function RepositoryDialog({ repository, onClose }: { repository?: Repository; onClose: () => void }) {
   const old = repository?.spec.s3
-  const { values, bind } = useForm<Record<'name' | 'kind' | 'path' | 'url' | 'region' | 'accessKey' | 'secret', string>>({
-    name: repository?.meta.name ?? '', kind: old ? 's3' : 'path', path: '', url: old?.url ?? '', region: old?.region ?? '', accessKey: old?.access_key_id ?? '', secret: '',
+  const { values, set, bind } = useForm({
+    name: repository?.meta.name ?? '', kind: old ? 's3' : 'path', path: repository?.spec.path ?? '', url: old?.url ?? '', region: old?.region ?? '', accessKey: old?.access_key_id ?? '', secret: '',
+    ca: old?.ca ?? '', virtualHosted: old?.virtual_hosted ?? false,
   })
   const { name, path, url, region, accessKey } = values
   const isS3 = values.kind === 's3'
-  const spec = isS3 ? { s3: { url, region: region || undefined, access_key_id: accessKey, secret_access_key: values.secret } } : { path }
+  const absent = repository ? null : undefined
+  const secret = repository && !values.secret ? undefined : values.secret
+  const s3 = { url, region: region || absent, access_key_id: accessKey, secret_access_key: secret, ca: values.ca.trim() || absent, virtual_hosted: values.virtualHosted }
+  const spec = isS3 ? { s3 } : { path }
+  const moved = repository && 'Change it only after you have moved the data'
   const submit = () => (repository ? patchSpec('repository', repository, spec) : createObject('repository', '', name, spec))
-  const command = commandLine(['repository', 'create', name || 'NAME'], isS3 ? [['s3', url], ['region', region], ['access-key-id', accessKey]] : [['path', path]])
+  const command = commandLine(['repository', 'create', name || 'NAME'], isS3 ? [['s3', url], ['region', region], ['access-key-id', accessKey], ['ca', values.ca && 'FILE'], ['virtual-hosted', values.virtualHosted]] : [['path', path]])
   return (
-    <FormDialog title={old ? `Change the credentials of ${name}` : 'Create a repository'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!name}>
+    <FormDialog title={repository ? `Edit repository ${name}` : 'Create a repository'} submit={repository ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!name}>
       {(problem) => (
         <>
-          {!old && <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />}
-          {!old && <SelectField label="Kind" options={KINDS} hint="An existing repository at the location is connected, not overwritten" {...bind('kind')} />}
+          {!repository && <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />}
+          {!repository && <SelectField label="Kind" options={KINDS} hint="An existing repository at the location is connected, not overwritten" {...bind('kind')} />}
           {isS3 ? (
             <>
-              <TextField label="URL" placeholder="https://HOST/BUCKET/PREFIX" disabled={Boolean(old)} {...bind('url', problem, 'spec.s3.url')} />
-              <TextField label="Region" placeholder="us-east-1" {...bind('region', problem, 'spec.s3.region')} />
+              <TextField label="URL" placeholder="https://HOST/BUCKET/PREFIX" hint={moved} {...bind('url', problem, 'spec.s3.url')} />
+              <TextField label="Region" placeholder="The one in the host name, or us-east-1" {...bind('region', problem, 'spec.s3.region')} />
               <TextField label="Access key ID" {...bind('accessKey', problem, 'spec.s3.access_key_id')} />
               <TextField label="Secret access key" type="password" autoComplete="new-password" {...bind('secret', problem, 'spec.s3.secret_access_key')} />
+              <TextArea label="CA certificate" rows={2} hint="In PEM format, if the nodes do not trust the server's CA" {...bind('ca', problem, 'spec.s3.ca')} />
+              <Check label="The host name starts with the bucket" checked={values.virtualHosted} onChange={(virtualHosted) => set({ virtualHosted })} />
             </>
           ) : (
-            <TextField label="Path" placeholder="/srv/backups" hint="Every node must mount the same directory here" {...bind('path', problem, 'spec.path')} />
+            <TextField label="Path" placeholder="/srv/backups" hint={moved ?? 'Every node must mount the same directory here'} {...bind('path', problem, 'spec.path')} />
           )}
-          {!old && <CommandLine text={command} />}
+          {!repository && <CommandLine text={command} />}
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+export function RepairDialog({ project, repository, onClose }: { project: string; repository: string; onClose: () => void }) {
+  const sources = useNames('repository').filter((name) => name !== repository)
+  const { values, bind } = useForm({ from: '' })
+  const from = values.from || (sources[0] ?? '')
+  return (
+    <FormDialog title={`Repair ${repository}`} submit="Repair" onSubmit={() => startJob(project, 'repair', { repository, from })} onClose={onClose} disabled={!from}>
+      {(problem) => sources.length === 0 ? <p>There is no second repository.</p> : (
+        <>
+          <SelectField label="From repository" data-autofocus="" hint="All data is verified, and what is damaged is copied again" options={choices(sources)} {...bind('from', problem, 'spec.from')} value={from} />
+          <CommandLine text={commandLine(['backup', 'repair'], [['repository', repository], ['from', from]])} />
         </>
       )}
     </FormDialog>

@@ -11,12 +11,12 @@ const LINES_MAX = 40
 const MARKS = {
   booted: { text: 'passed its boot test', style: 'rounded-full bg-ok' },
   ready: { text: 'complete', style: 'rounded-full border-2 border-accent bg-panel' },
-  bad: { text: 'failed, damaged or did not boot', style: 'rotate-45 bg-bad' },
+  bad: { text: 'failed, damaged, missing or did not boot', style: 'rotate-45 bg-bad' },
   busy: { text: 'in progress', style: 'bg-idle' },
 }
 
 function markOf({ status }: Backup): keyof typeof MARKS {
-  if (status.state === 'failed' || status.state === 'damaged' || status.boot_test?.state === 'failed') return 'bad'
+  if (['failed', 'damaged', 'missing'].includes(status.state) || status.boot_test?.state === 'failed') return 'bad'
   if (status.state !== 'ready') return 'busy'
   return status.boot_test ? 'booted' : 'ready'
 }

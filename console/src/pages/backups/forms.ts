@@ -12,6 +12,7 @@ export interface PolicyForm extends Record<(typeof RULES)[number], string> {
   labels: string
   repository: string
   replica: string
+  excludeDisks: string
   at: string
   every: string
   days: string[]
@@ -43,7 +44,7 @@ export function interval(seconds: number | null | undefined): string {
   return `${seconds / factor}${unit}`
 }
 
-const items = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
+export const items = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
 
 const invalid = (field: string, message: string): Problem => new Problem({ status: 0, code: 'invalid', message, field })
 
@@ -55,6 +56,9 @@ export function readPairs(field: string, text: string): [string, string][] {
     return [key, value]
   })
 }
+
+/** The API leaves an empty list out. */
+export const listText = (names: string[] | undefined): string => names?.join(', ') ?? ''
 
 export const pairsText = (pairs: [string, string][]): string => pairs.map((pair) => pair.join('=')).join(', ')
 
@@ -73,7 +77,7 @@ export function policyForm(policy?: BackupPolicy): PolicyForm {
   const keep = (rule: (typeof RULES)[number], initial = ''): string => (spec ? String(spec.keep[rule] || '') : initial)
   return {
     name: policy?.meta.name ?? '', labels: pairsText(Object.entries(spec?.selector ?? {})),
-    repository: spec?.repository ?? '', replica: spec?.replicate_to ?? '',
+    repository: spec?.repository ?? '', replica: spec?.replicate_to ?? '', excludeDisks: listText(spec?.exclude_disks),
     at: spec?.schedule.at ?? '02:00', every: interval(spec?.schedule.every), days: spec?.schedule.days ?? [],
     timeZone: spec?.schedule.time_zone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
     last: keep('last'), hourly: keep('hourly'), daily: keep('daily', '7'), weekly: keep('weekly', '4'), monthly: keep('monthly'), yearly: keep('yearly'),
@@ -92,7 +96,7 @@ export function policySpec(form: PolicyForm, old?: BackupPolicy): object {
   const removed = Object.keys(old?.spec.selector ?? {}).map((key): [string, null] => [key, null])
   return {
     selector: Object.fromEntries<string | null>([...removed, ...readPairs('spec.selector', form.labels)]),
-    repository: form.repository, replicate_to: form.replica || absent,
+    repository: form.repository, replicate_to: form.replica || absent, exclude_disks: items(form.excludeDisks),
     schedule: { at: form.at, every: quantityField('spec.schedule.every', form.every, 'duration') ?? absent, days: form.days, time_zone: form.timeZone.trim() },
     keep: Object.fromEntries(RULES.map(count)),
     bandwidth: quantityField('spec.bandwidth', form.bandwidth, 'bandwidth') ?? absent, quota: quantityField('spec.quota', form.quota, 'storage') ?? absent,
@@ -104,7 +108,7 @@ export function policyCommand(form: PolicyForm): string {
   return commandLine(['backup', 'policy', 'create', form.name || 'NAME'], [
     ...repeated('label', form.labels), ['repository', form.repository], ['replicate-to', form.replica], ['at', form.at], ['every', form.every],
     ['days', form.days.join(',')], ['time-zone', form.timeZone !== 'UTC' && form.timeZone], ...RULES.map((rule): [string, string] => [`keep-${rule}`, form[rule]]),
-    ['bandwidth', form.bandwidth], ['quota', form.quota], ['scrub', !form.scrub && 'false'], ['boot-test', !form.bootTest && 'false'], ['boot-timeout', form.bootTimeout],
+    ...repeated('exclude-disk', form.excludeDisks), ['bandwidth', form.bandwidth], ['quota', form.quota], ['scrub', !form.scrub && 'false'], ['boot-test', !form.bootTest && 'false'], ['boot-timeout', form.bootTimeout],
   ])
 }
 

@@ -47,6 +47,14 @@ export function Check({ label, checked, onChange }: { label: string; checked: bo
   )
 }
 
+export function NoLabels(props: { checked: boolean; onChange: (checked: boolean) => void }) {
+  return <Check label="Without labels, so that the original's load balancers and policies do not select it" {...props} />
+}
+
+export function SkipDamaged(props: { checked: boolean; onChange: (checked: boolean) => void }) {
+  return <Check label="Write zeros in place of damaged data" {...props} />
+}
+
 /** The options of a select field, with an entry for the empty value if `none` names one. */
 export function choices(names: string[], none?: string): { value: string; label: string }[] {
   return [...(none === undefined ? [] : [{ value: '', label: none }]), ...names.map((name) => ({ value: name, label: name }))]

@@ -3,7 +3,9 @@ import { useEffect, useRef, useState } from 'react'
 import type { UploadState } from '../../api/upload'
 import { TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
+import { Check } from '../backups/parts'
 import { FileField, UploadProgress } from './FileParts'
+import { formatOfName } from './formats'
 import { nameFromFile } from './names'
 import { sendImage } from './sendImage'
 
@@ -12,6 +14,8 @@ export function UploadImage({ project, onClose }: { project: string; onClose: ()
   const [name, setName] = useState('')
   const [os, setOs] = useState('')
   const [sha256, setSha256] = useState('')
+  const [raw, setRaw] = useState<boolean>()
+  const isRaw = raw ?? formatOfName(file?.name ?? '') === 'raw'
   const [sending, setSending] = useState<UploadState>()
   const abort = useRef<AbortController>(undefined)
   const proposed = name || nameFromFile(file?.name ?? '')
@@ -21,7 +25,7 @@ export function UploadImage({ project, onClose }: { project: string; onClose: ()
   const submit = async () => {
     if (!file) return
     abort.current = new AbortController()
-    const about = { os, sha256: sha256.trim().toLowerCase() || undefined }
+    const about = { os, sha256: sha256.trim().toLowerCase() || undefined, format: isRaw ? 'raw' : formatOfName(file.name)?.match(/^raw_.*/)?.[0] }
     await sendImage(project, proposed, file, about, setSending, abort.current.signal)
   }
   return (
@@ -35,6 +39,7 @@ export function UploadImage({ project, onClose }: { project: string; onClose: ()
             hint="The import fails if the checksum does not match" onChange={(e) => setSha256(e.target.value)}
           />
           <TextField label="Operating system (optional)" value={os} placeholder="Debian 12" onChange={(e) => setOs(e.target.value)} />
+          <Check label="A raw disk: take it byte for byte, whatever it looks like" checked={isRaw} onChange={setRaw} />
           {file && sending && <UploadProgress sending={sending} total={file.size} />}
         </>
       )}

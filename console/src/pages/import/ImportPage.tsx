@@ -13,6 +13,7 @@ import { DetailList, Page, Panel } from '../../components/Page'
 import { ProblemBox } from '../../components/Problem'
 import { Check, choices, Reason, Rows, useForm, useNames } from '../backups/parts'
 import { UploadProgress } from '../images/FileParts'
+import { expectedFormat } from '../images/formats'
 import { matchingName, readDefinition, requireDefaultDisks, unambiguousName, withExtents, type Definition } from './files'
 import { createImported, importCommand, planImport, uploadDisk, type ImportForm, type Upload } from './importPlan'
 
@@ -70,6 +71,7 @@ export function ImportPage() {
 function Result({ project, files, definition, plan, isStale }: { project: string; files: File[]; definition: Definition; plan: ImportPlan; isStale: boolean }) {
   const navigate = useNavigate()
   const [picked, setPicked] = useState<Partial<Record<string, string>>>({})
+  const [anyDisk, setAnyDisk] = useState(false)
   const [progress, setProgress] = useState<{ sending: UploadState; total: number }>()
   const abort = useRef<AbortController>(undefined)
   useEffect(() => () => abort.current?.abort(), [])
@@ -80,7 +82,8 @@ function Result({ project, files, definition, plan, isStale }: { project: string
       const uploads: Upload[] = definition.isArchive && plan.disks.length > 0 ? [{ file: definition.file, image: plan.name }] : []
       for (const disk of disks) {
         const file = files.find(({ name }) => name === disk.chosen)
-        if (file) uploads.push({ file: await withExtents(file, files), image: `${plan.name}-${disk.name}`, disk: disk.name })
+        const expected = anyDisk ? {} : { format: expectedFormat(disk, disk.chosen), size: disk.size }
+        if (file) uploads.push({ file: await withExtents(file, files), image: `${plan.name}-${disk.name}`, disk: disk.name, expected })
       }
       for (const upload of uploads) await uploadDisk(project, upload, (sending) => setProgress({ sending, total: upload.file.size }), abort.current.signal)
       const vm = await createImported(project, plan, uploads)
@@ -107,6 +110,7 @@ function Result({ project, files, definition, plan, isStale }: { project: string
         />
       ))}
       {run.error && <ProblemBox error={run.error} compact />}
+      {disks.length > 0 && <Check label="Accept disks of any format and size" checked={anyDisk} onChange={setAnyDisk} />}
       {run.isPending && progress && <UploadProgress {...progress} />}
       <button type="button" className="btn btn-primary" disabled={isStale || run.isPending || Boolean(refusal) || !hasFiles} onClick={() => run.mutate()}>Import</button>
       {!hasFiles && <p className="text-dim">Each disk needs its own file.</p>}

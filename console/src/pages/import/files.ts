@@ -6,7 +6,7 @@ const BLOCK = 512
 const TEXT_BYTES_MAX = 800 << 10
 const ENTRIES_MAX = 4096
 /** Volumes of LVM, ZFS and Ceph have no extension until they are exported. */
-const EXTENSIONS = ['', '.qcow2', '.raw', '.img', '.vmdk']
+const EXTENSIONS = ['.qcow2', '.raw', '.img', '.vmdk']
 
 export interface Definition {
   file: File
@@ -77,10 +77,12 @@ function unescaped(name: string): string {
   }
 }
 
-/** The name of the chosen file that matches a disk's file name; empty if there is none. */
+/** The name of the chosen file that matches a disk's file name; empty if there is none, or several. */
 export function matchingName(files: File[], wanted: string | null | undefined): string {
   if (!wanted) return ''
-  return [...EXTENSIONS.map((extension) => wanted + extension), unescaped(wanted)].find((name) => files.some((file) => file.name === name)) ?? ''
+  const isChosen = (name: string): boolean => files.some((file) => file.name === name)
+  const [exported = '', other] = EXTENSIONS.map((extension) => wanted + extension).filter(isChosen)
+  return [wanted, unescaped(wanted)].find(isChosen) ?? (other ? '' : exported)
 }
 
 type NamedDisk = { source?: string | null; file?: string | null }

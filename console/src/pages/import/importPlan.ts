@@ -4,6 +4,7 @@ import { asProblem, request } from '../../api/client'
 import type { ImportPlan, Vm } from '../../api/types'
 import { previousUploadState, type UploadState } from '../../api/upload'
 import { commandLine } from '../backups/forms'
+import { requireExpected, type Expected } from '../images/formats'
 import { sendImage } from '../images/sendImage'
 import { untilReady } from '../vms/importVm'
 
@@ -25,6 +26,7 @@ export interface Upload {
   image: string
   /** The name of its disk. An OVA has all disks. */
   disk?: string
+  expected?: Expected
 }
 
 const mappings = (form: ImportForm): string[] => form.networks.split(',').map((item) => item.trim()).filter(Boolean)
@@ -47,13 +49,13 @@ export function importCommand(file: string, form: ImportForm): string {
 }
 
 /** Reuses the image of an earlier attempt with the same file. */
-export async function uploadDisk(project: string, { file, image }: Upload, notify: (sending: UploadState) => void, signal: AbortSignal): Promise<void> {
+export async function uploadDisk(project: string, { file, image, expected = {} }: Upload, notify: (sending: UploadState) => void, signal: AbortSignal): Promise<void> {
   try {
-    await sendImage(project, image, file, {}, notify, signal)
+    await sendImage(project, image, file, { format: expected.format }, notify, signal)
   } catch (error) {
     if (asProblem(error).code !== 'conflict' || (await previousUploadState(project, image, file, undefined)) !== 'ready') throw error
   }
-  await untilReady(project, image, signal)
+  requireExpected(file.name, (await untilReady(project, image, signal)).status.content ?? {}, expected)
 }
 
 export function createImported(project: string, { name, spec }: ImportPlan, uploads: Upload[]): Promise<Vm> {

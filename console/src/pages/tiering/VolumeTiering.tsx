@@ -9,8 +9,9 @@ import { inProject } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
 import { SelectField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
+import { bytes } from '../../components/format'
 import { Loaded } from '../../components/Page'
-import { choices, useNames } from '../backups/parts'
+import { choices, SkipDamaged, useNames } from '../backups/parts'
 import { projectOf, startVerb } from '../backups/requests'
 import { HeatMap } from './HeatMap'
 
@@ -34,20 +35,23 @@ function TieringDialog({ volume, onClose }: { volume: Volume; onClose: () => voi
   })
   const repositories = useNames('repository')
   const [repository, setRepository] = useState('')
+  const [skipDamaged, setSkipDamaged] = useState(false)
   const isArchived = volume.status.state === 'archived'
-  const submit = () => (isArchived ? startVerb('volume', volume, 'recall') : startVerb('volume', volume, 'archive', { repository }))
-  const command = isArchived ? `recall ${name}` : `archive ${name} --repository ${repository || 'NAME'}`
+  const submit = () => (isArchived ? startVerb('volume', volume, 'recall', { skip_damaged: skipDamaged }) : startVerb('volume', volume, 'archive', { repository }))
+  const command = isArchived ? `recall ${name}${skipDamaged ? ' --skip-damaged' : ''}` : `archive ${name} --repository ${repository || 'NAME'}`
   return (
     <FormDialog title={`Heat and archive of ${name}`} submit={isArchived ? 'Recall' : 'Archive'} onSubmit={submit} onClose={onClose} disabled={!isArchived && !repository}>
       {(problem) => (
         <>
           <Loaded query={heat} rows={1}>{(row) => <HeatMap rows={[row]} />}</Loaded>
-          {isArchived ? <p>The volume is {volume.status.reason}. Attaching it or starting its VM also recalls it.</p> : (
+          {isArchived ? <p>The volume is archived: {volume.status.reason}. Attaching it or starting its VM also recalls it.</p> : (
             <SelectField
               label="Archive to" value={repository} options={choices(repositories, 'Choose a repository')} error={errorAt(problem, 'repository')}
               hint="Frees its space in the pool. The volume must be detached, or its VM stopped." onChange={(event) => setRepository(event.target.value)}
             />
           )}
+          {isArchived && <SkipDamaged checked={skipDamaged} onChange={setSkipDamaged} />}
+          {volume.status.lost?.size ? <p className="text-warn">The last restore wrote zeros in place of {bytes(volume.status.lost.size)} of damaged data.</p> : null}
           <CommandLine text={inProject(`novacron volume ${command}`, project)} />
         </>
       )}

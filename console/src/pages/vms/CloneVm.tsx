@@ -5,6 +5,7 @@ import { useList } from '../../api/queries'
 import type { Vm } from '../../api/types'
 import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
+import { NoLabels } from '../backups/parts'
 import { readyOf } from '../vm/snapshots/names'
 
 export function CloneVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
@@ -13,11 +14,12 @@ export function CloneVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const [name, setName] = useState('')
   const [snapshot, setSnapshot] = useState('')
   const [start, setStart] = useState(false)
+  const [noLabels, setNoLabels] = useState(false)
   const ports = (vm.spec.nics ?? []).flatMap((nic) => nic.ports)
   return (
     <FormDialog
       title={`Clone ${vm.meta.name}`} submit="Clone" disabled={!name} onClose={onClose}
-      onSubmit={() => cloneVm(vm, name, snapshot || undefined, start)}
+      onSubmit={() => cloneVm(vm, name, snapshot || undefined, start, noLabels)}
     >
       {(problem) => (
         <>
@@ -33,6 +35,7 @@ export function CloneVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
           <label className="flex items-center gap-2">
             <input type="checkbox" className="size-4 accent-accent" checked={start} onChange={(e) => setStart(e.target.checked)} /> Start it
           </label>
+          {Object.keys(vm.meta.labels ?? {}).length > 0 && <NoLabels checked={noLabels} onChange={setNoLabels} />}
         </>
       )}
     </FormDialog>

@@ -3,12 +3,18 @@
 
 use novacron_backup::{BackupRequest, Manifest, Namespace};
 use novacron_driver::backup::{Capture, CaptureDisk};
+use novacron_model::backup::job::FoundBackup;
+use novacron_model::backup::{BackupData, BackupDisk};
 use novacron_model::storage::archive::{
     ARCHIVE, ArchivePhase, ArchiveProgress, ArchiveStep, DISK, PROGRESS, VolumeArchive,
 };
+use novacron_model::storage::pool;
+use novacron_model::storage::snapshot::Consistency;
+use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::step;
-use novacron_model::{Bytes, Error, Name, Object, Result, Volume, key};
+use novacron_model::{Bytes, Error, Name, Object, Result, Time, Volume, key};
 use novacron_store::{Key, Snapshot, Txn, object};
+use serde::Deserialize;
 
 use super::bitmaps::Base;
 use super::{
@@ -16,13 +22,46 @@ use super::{
 };
 use crate::node::Node;
 use crate::report;
+use crate::storage::volume_record::{self, Content};
 
 /// The field of a manifest's metadata that distinguishes an archive from a VM's backup.
 const MARKER: &str = "archived_volume";
+const FORMAT: &str = "format";
 const DATA: &str = "data";
 
 pub(super) fn is_archive(manifest: &Manifest) -> bool {
     manifest.metadata.get(MARKER).is_some()
+}
+
+/// Completes `found` with the description of an archive, as a backup with one disk.
+pub(super) fn describe(manifest: &Manifest, mut found: FoundBackup) -> Option<FoundBackup> {
+    let (id, volume_uid) = (found.id()?, manifest.source_id.parse().ok()?);
+    let format = DiskFormat::deserialize(&manifest.metadata[FORMAT]).unwrap_or_default();
+    let disk = BackupDisk {
+        name: Name::new(DISK).ok()?,
+        volume_uid,
+        size: Bytes(manifest.disks.first()?.size),
+        format,
+        pool: Name::new(pool::DEFAULT).ok()?,
+        limits: None,
+        rescan_reason: Some("it is an archive".to_owned()),
+    };
+    found.name = Name::new(format!("{:.55}-archive", manifest.source_name)).ok()?;
+    found.spec.vm = Name::new(manifest.source_name.as_str()).ok()?;
+    found.data = Some(BackupData {
+        id,
+        vm_uid: volume_uid,
+        taken: Time(i64::try_from(manifest.time_ms).ok()?),
+        consistency: Consistency::Crash,
+        crash_reason: None,
+        disks: vec![disk],
+        read: Bytes(manifest.statistics.read_bytes),
+        stored: Bytes(manifest.statistics.stored_bytes),
+        duration_ms: manifest.statistics.duration_ms,
+        predecessors: Vec::new(),
+        is_archive: true,
+    });
+    Some(found)
 }
 
 /// The archive, if its next step is this node's.
@@ -93,6 +132,10 @@ async fn release(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<bool
     let txn = Txn::new().delete(key::section(key.as_str(), DATA));
     let txn = txn.require(report::unchanged(&state, &key::section(key.as_str(), ARCHIVE)));
     commit(node, &state, key, txn).await?;
+    if let Some(archive) = volume.status.archive.clone() {
+        let recorded = volume_record::write(node, volume, Content::Archived(archive)).await;
+        volume_record::unless_full(recorded)?;
+    }
     pool.volumes().delete_volume(uid).await?;
     Ok(true)
 }
@@ -103,7 +146,11 @@ pub(crate) async fn discard(node: &Node, key: &Key, volume: &Object<Volume>) -> 
     let delete = async {
         let namespace =
             repository::open_namespace(node, key, &archive.repository, &archive.key).await?;
-        namespace.delete(&archive.id.to_string()).await.map_err(engine_error)
+        match namespace.delete(&archive.id.to_string()).await {
+            // Another cluster has listed the archive as a backup, and keeps it.
+            Err(novacron_backup::Error::Pinned(_)) => Ok(()),
+            other => other.map_err(engine_error),
+        }
     };
     let result = run_while(node, |_| true, delete).await;
     let result = result.ok_or_else(|| Error::unavailable("the node is shutting down"))?;
@@ -150,7 +197,7 @@ async fn upload(
         let mut request =
             BackupRequest::new(&archive.id.to_string(), &uid.to_string(), volume.name());
         request.disks.push(input.map_err(engine_error)?);
-        request.metadata = serde_json::json!({ MARKER: volume.name() });
+        request.metadata = serde_json::json!({ MARKER: volume.name(), FORMAT: volume.spec.format });
         store_and_verify(node, volume, &namespace, request).await
     };
     let result = run_while(node, is_wanted, Box::pin(store)).await;

@@ -91,7 +91,7 @@ impl Bitmaps<'_> {
                 reason = "the repository has no backup that the dirty bitmap continues from";
             }
         }
-        let is_first = backup.status.source.is_some_and(|source| source.first);
+        let is_first = backup.status.source.as_ref().is_some_and(|source| source.first);
         Ok(Base::Rescan(if is_first {
             "it is the first backup in this repository"
         } else {

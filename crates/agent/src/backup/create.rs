@@ -54,7 +54,7 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
 
 /// Removes what this backup has added to its guest, also under an earlier daemon.
 pub(super) async fn release_guest(node: &Node, backup: &Object<Backup>) -> Result<()> {
-    match (node.config.hypervisor.backups(), backup.status.source) {
+    match (node.config.hypervisor.backups(), &backup.status.source) {
         (Some(driver), Some(source)) => driver.release(source.vm_uid).await,
         _ => Ok(()),
     }
@@ -124,15 +124,16 @@ async fn lock_disks(
         let state = node.store.snapshot();
         let is_source = |vm: &Object<Vm>| {
             vm.meta.deleting.is_none()
-                && backup.status.source.is_some_and(|source| source.vm_uid == vm.meta.uid)
+                && backup.status.source.as_ref().is_some_and(|source| source.vm_uid == vm.meta.uid)
         };
         let vm = object::by_key::<Vm>(&state, vm_key.as_str())?.filter(is_source);
         let vm =
             vm.ok_or_else(|| Error::conflict(format!("VM \"{}\" was deleted", backup.spec.vm)))?;
         let volumes = machine::volumes(&state, vm_key, &vm.spec.disks)?;
-        // There is no list while a disk is moving to another pool.
+        // There is no list while a disk is moving to another pool, or has not been found.
         let uid = |volume: &Object<novacron_model::Volume>| {
-            volume.status.moving.is_none().then_some(volume.meta.uid)
+            let status = &volume.status;
+            (status.moving.is_none() && !status.is_being_searched()).then_some(volume.meta.uid)
         };
         Ok::<_, Error>((volumes.iter().map(uid).collect::<Option<Vec<_>>>(), vm))
     };

@@ -29,15 +29,19 @@ pub(super) async fn of_vm(
     state: &Snapshot,
     key: &Key,
     vm: &Object<Vm>,
+    excluded: &[Name],
 ) -> Result<Vec<SourceDisk>> {
     let mut disks = Vec::new();
     for (disk, volume) in vm.spec.disks.iter().zip(machine::volumes(state, key, &vm.spec.disks)?) {
         let status = &volume.status;
-        if status.is_read_only() {
+        if status.is_read_only() || excluded.contains(&disk.name) {
             continue;
         }
         let is_ready = status.data.as_ref().is_some_and(|data| data.ready.is_some());
-        if !is_ready || status.unfinished_restore().is_some() {
+        if !is_ready
+            || status.unfinished_restore().is_some()
+            || status.search_requested_at.is_some()
+        {
             return Err(Error::conflict(format!("volume \"{}\" is not ready", volume.name())));
         }
         let layers = layers_of(node, state, key, &volume).await?;

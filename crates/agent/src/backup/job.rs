@@ -1,35 +1,25 @@
 //! Runs backup jobs. Every operation can be repeated, so a job starts over after a crash.
 
-use std::time::Duration;
-
-use novacron_backup::{Manifest, Namespace, PruneOptions};
-use novacron_model::backup::BackupSpec;
-use novacron_model::backup::job::{BackupJobResult, BackupOperation, FOUND, FoundBackup, LISTED};
+use novacron_backup::Namespace;
+use novacron_model::backup::job::{BackupJobResult, BackupOperation, LISTED};
 use novacron_model::task::step;
-use novacron_model::{Backup, BackupJob, Error, Name, Object, Result, key};
+use novacron_model::{Backup, BackupJob, Error, Name, Object, Result};
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
-use super::metadata::{self, Metadata};
-use super::{
-    POLL_INTERVAL, commit, current, engine_error, repository, run_while, transfer, with_progress,
-};
+use super::{commit, current, engine_error, repository, run_while, transfer, with_progress};
 use crate::node::{Node, project_of};
 use crate::report;
 
 const DAMAGED_FILES_MAX: usize = 100;
-/// The most runs of a prune without a grace period. A nearly full repository needs several.
-const PRUNE_RUNS_MAX: usize = 16;
 /// The most ids that fit in one transaction.
 const LISTED_MAX: usize = 50_000;
-/// A scan reports its backups in lists of about this size.
-const FOUND_BYTES: usize = 64 << 10;
 
-struct JobRun<'a> {
-    node: &'a Node,
-    key: &'a Key,
-    job: &'a Object<BackupJob>,
-    result: BackupJobResult,
+pub(super) struct JobRun<'a> {
+    pub node: &'a Node,
+    pub key: &'a Key,
+    pub job: &'a Object<BackupJob>,
+    pub result: BackupJobResult,
     /// The ids of all backups, after a complete scan or scrub.
     listed: Option<Vec<Uuid>>,
 }
@@ -58,21 +48,22 @@ pub(super) async fn run(node: &Node, state: &Snapshot, key: &Key) -> Result<()> 
 
 impl JobRun<'_> {
     async fn perform(&mut self) -> Result<()> {
-        if let Some(from) = &self.job.spec.from {
-            Box::pin(super::sync::run(self.node, self.key, self.job, from, &mut self.result))
-                .await?;
+        let job = self.job;
+        if let Some(from) = &job.spec.from {
+            Box::pin(self.copy_from(from)).await?;
         }
         let namespaces = self.open_namespaces().await?;
-        match self.job.spec.operation {
+        match job.spec.operation {
             BackupOperation::Scan | BackupOperation::Sync => self.scan(&namespaces).await?,
             BackupOperation::Verify => {
                 for (_, namespace) in &namespaces {
                     self.verify(namespace).await?;
                 }
             }
+            BackupOperation::Repair => {}
             BackupOperation::Prune => {
-                for (_, namespace) in &namespaces {
-                    self.prune(namespace).await?;
+                for (key, namespace) in &namespaces {
+                    self.prune(key, namespace).await?;
                 }
                 return Ok(());
             }
@@ -89,7 +80,7 @@ impl JobRun<'_> {
     }
 
     /// Skips the keys that have never been used in this repository, unless that is all of them.
-    async fn open_namespaces(&self) -> Result<Vec<(Name, Namespace)>> {
+    async fn open_namespaces(&mut self) -> Result<Vec<(Name, Namespace)>> {
         let (mut namespaces, repository) = (Vec::new(), &self.job.spec.repository);
         for name in &self.job.spec.keys {
             let (opened, key) = repository::open(self.node, self.key, repository, name).await?;
@@ -99,6 +90,9 @@ impl JobRun<'_> {
             }
         }
         if namespaces.is_empty() {
+            // The repository has proved its identity, so the project's backups in it are gone.
+            let is_listing = self.job.spec.operation != BackupOperation::Prune;
+            self.listed = (is_listing && self.job.spec.backup.is_none()).then(Vec::new);
             let message = format!("repository \"{repository}\" has no data for the project's keys");
             return Err(Error::conflict(message)
                 .hint("check its location, and import the key that its backups were made with"));
@@ -106,7 +100,7 @@ impl JobRun<'_> {
         Ok(namespaces)
     }
 
-    async fn verify(&mut self, namespace: &Namespace) -> Result<()> {
+    pub(super) async fn verify(&mut self, namespace: &Namespace) -> Result<()> {
         let (node, spec) = (self.node, &self.job.spec);
         let transfer = transfer(spec.bandwidth);
         let only = spec.backup.as_ref().map(|name| self.id_of(name)).transpose()?;
@@ -138,89 +132,9 @@ impl JobRun<'_> {
         Ok(())
     }
 
-    fn id_of(&self, name: &Name) -> Result<Uuid> {
+    pub(super) fn id_of(&self, name: &Name) -> Result<Uuid> {
         let (state, project) = (self.node.store.snapshot(), project_of(self.key)?);
         let backup = object::expect::<Backup>(&state, Some(project), name.as_str())?;
-        Ok(backup.status.data.map_or(backup.meta.uid, |data| data.id))
-    }
-
-    async fn prune(&mut self, namespace: &Namespace) -> Result<()> {
-        self.node.progress.step(self.job.meta.uid, step::PRUNE);
-        let mut options = PruneOptions::default();
-        options.grace = self.job.spec.grace.map_or(options.grace, |it| Duration::from_secs(it.0));
-        let mut report = namespace.prune(&options).await.map_err(engine_error)?;
-        // One run only marks; the next one deletes.
-        for _ in 1..PRUNE_RUNS_MAX {
-            if !options.grace.is_zero() || report.marked_packs == 0 {
-                break;
-            }
-            self.result.freed.0 += report.deleted_bytes;
-            report = namespace.prune(&options).await.map_err(engine_error)?;
-        }
-        self.result.freed.0 += report.deleted_bytes;
-        self.result.pending.0 += report.pending_bytes;
-        let usage = namespace.usage().await.map_err(engine_error)?;
-        self.result.usage.0 += usage.saturating_sub(report.pending_bytes);
-        Ok(())
-    }
-
-    async fn scan(&mut self, namespaces: &[(Name, Namespace)]) -> Result<()> {
-        self.node.progress.step(self.job.meta.uid, step::SCAN);
-        let mut all = Vec::new();
-        for (key, namespace) in namespaces {
-            let listing = namespace.list().await.map_err(engine_error)?;
-            let damaged = listing.damaged.iter().filter_map(|id| Uuid::parse_str(id).ok());
-            self.result.damaged_backups.extend(damaged);
-            all.extend(listing.backups.into_iter().map(|manifest| (manifest, key, namespace)));
-        }
-        all.retain(|(manifest, ..)| !super::archive::is_archive(manifest));
-        all.sort_by(|a, b| a.0.id.cmp(&b.0.id));
-        let (mut found, mut bytes) = (Vec::new(), 0);
-        for (manifest, key, namespace) in all {
-            self.result.backups += 1;
-            match self.read_backup(namespace, key, &manifest).await {
-                Ok(backup) => {
-                    bytes += serde_json::to_vec(&backup).map_or(0, |json| json.len());
-                    found.push(backup);
-                }
-                Err(error) if error.code == novacron_model::Code::Unavailable => return Err(error),
-                // One unreadable backup must not hide the others.
-                Err(_) => self.result.damaged_backups.extend(Uuid::parse_str(&manifest.id).ok()),
-            }
-            if bytes >= FOUND_BYTES {
-                self.report_found(std::mem::take(&mut found)).await?;
-                bytes = 0;
-            }
-        }
-        self.report_found(found).await?;
-        self.wait_for_import().await;
-        Ok(())
-    }
-
-    async fn read_backup(
-        &self,
-        namespace: &Namespace,
-        key: &Name,
-        manifest: &Manifest,
-    ) -> Result<FoundBackup> {
-        let Metadata { name, vm, labels, data, .. } = Metadata::of(manifest)?;
-        let (repository, key) = (self.job.spec.repository.clone(), key.clone());
-        let spec =
-            BackupSpec { vm, repository, key, bandwidth: None, rescan: false, scratch_limit: None };
-        let definition = metadata::definition(namespace, &manifest.id).await?;
-        Ok(FoundBackup { name, labels, spec, data, definition })
-    }
-
-    async fn report_found(&self, found: Vec<FoundBackup>) -> Result<()> {
-        self.wait_for_import().await;
-        let state = self.node.store.snapshot();
-        commit(self.node, &state, self.key, report::section(&state, self.key, FOUND, &found)?).await
-    }
-
-    async fn wait_for_import(&self) {
-        let section = key::section(self.key.as_str(), FOUND);
-        while self.node.store.snapshot().get(&section).is_some() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        Ok(backup.status.stored_id().unwrap_or(backup.meta.uid))
     }
 }

@@ -23,6 +23,8 @@ pub(super) struct Metadata {
     pub vm: Name,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub excluded_disks: Vec<Name>,
     /// Identifies the attempt that created the backup, and with it the instant.
     pub attempt: Uuid,
     pub data: BackupData,

@@ -1,7 +1,8 @@
 //! Initializes and checks repositories, and opens them with their decrypted credentials and keys.
 
 use novacron_backup::{Location, Repository, S3Location};
-use novacron_model::backup::repository::{CHECK_INTERVAL, RepositoryCheck, RepositoryState, S3Url};
+use novacron_model::backup::order::is_future;
+use novacron_model::backup::repository::{CHECK_INTERVAL, RepositoryCheck, RepositoryState};
 use novacron_model::{BackupKey, Error, Name, Object, Repository as RepositoryKind, Result};
 use novacron_store::{Key, Snapshot, object, version};
 
@@ -22,6 +23,7 @@ pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key) -> Result<()
     // The leader decides when a check is due. Half the interval allows for a different clock.
     let is_recent = last
         .and_then(|last| last.succeeded_at)
+        .filter(|time| !is_future(*time, node.now()))
         .is_some_and(|time| node.now().since(time) / 1000 < CHECK_INTERVAL.0 / 2);
     if is_ready && (is_recent || !is_periodic) {
         return Ok(());
@@ -39,10 +41,14 @@ pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key) -> Result<()
         Some(last) if result.is_err() => last.succeeded_at.or(Some(repository.meta.created)),
         _ => result.is_ok().then(|| node.now()),
     };
+    let (found_id, write_error) = result.clone().unwrap_or_default();
     let check = RepositoryCheck {
         node: node.config.node.clone(),
         generation,
-        write_error: result.clone().ok().flatten().filter(|_| is_periodic),
+        write_error: write_error.filter(|_| is_periodic),
+        id: found_id
+            .or_else(|| last?.id.clone())
+            .filter(|_| node.has_version(version::BACKUP_INTEGRITY)),
         error: result.err(),
         succeeded_at: succeeded_at.filter(|_| is_periodic),
     };
@@ -54,28 +60,46 @@ pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key) -> Result<()
     check.error.map_or(Ok(()), Err)
 }
 
-/// Opens, reads and lists a repository. Returns why it cannot be written, which does not keep it
-/// from serving restores.
+/// Opens, reads and lists a repository. Returns its ID, and why it cannot be written, which does
+/// not keep it from serving restores.
 async fn probe(
     node: &Node,
     key: &Key,
     repository: &Object<RepositoryKind>,
-) -> Result<Option<Error>> {
+) -> Result<(Option<String>, Option<Error>)> {
     let location = location(node, key, repository).await?;
     let last = repository.status.check.as_ref();
     let exists = last.is_some_and(|last| last.error.is_none() || last.succeeded_at.is_some());
-    let opened = if exists {
+    let opened = if exists || repository.spec.id.is_some() {
         Repository::open(&location).await
     } else {
         Repository::create(&location).await
     };
-    let opened = opened.map_err(engine_error)?;
+    let mut opened = opened.map_err(engine_error)?;
+    if (repository.spec.id.is_some() || repository.expected_id().is_none())
+        && let Err(error) = opened.assign_id(repository.expected_id()).await
+    {
+        tracing::debug!(%error, "cannot store the ID of a repository");
+    }
+    let opened =
+        check_id(opened, repository).map_err(|error| Error::new(error.code, error.with_hint()))?;
     // A bucket that keeps versions would collect one with each periodic write.
     let is_known_writable = repository.status.state == RepositoryState::Ready
         && last.is_some_and(|last| last.write_error.is_none() && last.succeeded_at.is_some());
     let written = if is_known_writable { Ok(()) } else { opened.check_writing().await };
     opened.check_listing().await.map_err(engine_error)?;
-    Ok(written.err().map(engine_error))
+    Ok((opened.id().map(str::to_owned), written.err().map(engine_error)))
+}
+
+fn check_id(opened: Repository, repository: &Object<RepositoryKind>) -> Result<Repository> {
+    let (name, expected) = (repository.name(), repository.expected_id());
+    let id = opened.id().or(expected).unwrap_or_default().to_owned();
+    opened.expect_id(expected).map_err(|error| {
+        engine_error(error).hint(format!(
+            "if it is the right one, an administrator can run \
+             `novacron repository set {name} --id {id}`"
+        ))
+    })
 }
 
 /// `owner` is the object whose work needs the repository.
@@ -91,13 +115,15 @@ async fn location(
             repository.spec.path.as_ref().ok_or_else(incomplete)?.into(),
         ));
     };
-    let url = S3Url::parse(&s3.url)?;
+    let url = s3.parse_url()?;
     let secret = s3.secret_access_key.as_ref().ok_or_else(incomplete)?;
     Ok(Location::S3(S3Location {
-        endpoint: url.endpoint.to_owned(),
-        region: s3.region.clone().unwrap_or_default(),
-        bucket: url.bucket.to_owned(),
-        prefix: url.prefix.to_owned(),
+        endpoint: url.endpoint,
+        region: url.region,
+        bucket: url.bucket,
+        prefix: url.prefix,
+        virtual_hosted: url.virtual_hosted,
+        ca: s3.ca.clone(),
         access_key_id: s3.access_key_id.clone(),
         secret_access_key: node.config.secrets.open(owner, secret).await?,
     }))
@@ -111,7 +137,9 @@ pub(super) async fn open(
     key: &Name,
 ) -> Result<(Repository, novacron_backup::Key)> {
     let (location, key) = decrypt(node, owner, repository, key).await?;
-    Ok((Repository::open(&location).await.map_err(engine_error)?, key))
+    let opened = Repository::open(&location).await.map_err(engine_error)?;
+    let state = node.store.snapshot();
+    Ok((check_id(opened, &object::expect(&state, None, repository.as_str())?)?, key))
 }
 
 /// A repository's location with its credentials, and a key.

@@ -19,10 +19,11 @@ use uuid::Uuid;
 
 use super::metadata::FIRMWARE;
 use super::{
-    POLL_INTERVAL, commit, current, disks, driver, engine_error, repository, run_while, transfer,
-    with_progress,
+    POLL_INTERVAL, commit, current, disks, driver, engine_error, repository, run_while, salvage,
+    transfer, with_progress,
 };
 use crate::node::{Node, project_of};
+use crate::storage::volume_record::{self, Content};
 use crate::{assignments, report};
 
 struct Restore<'a> {
@@ -37,12 +38,20 @@ pub(crate) fn pending_in_place(volume: &Object<Volume>) -> Option<&VolumeRestore
     volume.status.unfinished_restore().filter(|restore| restore.mode == RestoreMode::InPlace)
 }
 
+/// Records that a volume comes from a backup before its file exists, so that the empty file is
+/// never taken for its data.
+pub(crate) async fn announce(node: &Arc<Node>, key: &Key, volume: &Object<Volume>) -> Result<()> {
+    let Some(source) = &volume.status.restoring else { return Ok(()) };
+    Restore { node, key, volume, source }.record_start().await
+}
+
 /// Fills a new volume's file if the volume comes from a backup. Returns `false` if the volume was
 /// deleted meanwhile or the agent is shutting down.
 pub(crate) async fn fill_new(node: &Arc<Node>, key: &Key, volume: &Object<Volume>) -> Result<bool> {
     let Some(source) = &volume.status.restoring else { return Ok(true) };
     let restore = Restore { node, key, volume, source };
     let write = Box::pin(async {
+        restore.record_start().await?;
         match source.mode {
             RestoreMode::Instant | RestoreMode::ReadOnly => restore.prepare_served().await,
             _ => restore.write(volume.meta.uid, step::COPY_DISK).await,
@@ -150,8 +159,9 @@ impl Restore<'_> {
     async fn write(&self, progress_uid: Uuid, step: &str) -> Result<()> {
         let (node, volume, id) = (self.node, self.volume, self.source.id.to_string());
         let namespace = self.namespace().await?;
-        let reader =
-            namespace.open_disk(&id, self.source.disk.as_str()).await.map_err(engine_error)?;
+        let lost = salvage::find_lost(node, (self.key, volume), &namespace, self.source).await?;
+        let reader = namespace.open_disk_without(&id, self.source.disk.as_str(), &lost).await;
+        let reader = reader.map_err(engine_error)?;
         let extents = reader.allocated(0..reader.size()).await.map_err(engine_error)?;
         let total: u64 = extents.iter().map(|extent| extent.end - extent.start).sum();
         // A second attempt on a new volume writes the same blocks as the first.
@@ -162,12 +172,22 @@ impl Restore<'_> {
         let (done, error) = (AtomicU64::new(0), OnceLock::new());
         let source = Arc::new(Source { reader, size, throttle, done, error });
         let layers = disks::layers_of(node, &node.store.snapshot(), self.key, volume).await?;
+        if !is_empty {
+            self.record_start().await?;
+        }
         let writer = driver(node)?.write_disk(&layers, is_empty).await?;
         let copy = async { tokio::join!(writer.done, serve(writer.stream, "", source.clone())).0 };
         let measure = || (source.done.load(Ordering::Relaxed).min(total), total);
         let written = with_progress(node, (progress_uid, step), measure, copy).await;
         written.map_err(|error| source.error.get().cloned().map_or(error, engine_error))?;
-        self.write_firmware(&namespace, &id).await
+        self.write_firmware(&namespace, &id).await?;
+        volume_record::write(node, volume, Content::Complete).await
+    }
+
+    async fn record_start(&self) -> Result<()> {
+        let archive = self.volume.status.needed_archive().cloned();
+        let content = Content::Restoring(Box::new(self.source.clone()), archive);
+        volume_record::write(self.node, self.volume, content).await
     }
 
     /// The volume stays empty. Starting its server shows that the backup can be opened.
@@ -188,7 +208,13 @@ impl Restore<'_> {
         if manifest.attachments.iter().all(|attachment| attachment.name != FIRMWARE) {
             return Ok(());
         }
-        let archive = namespace.attachment(id, FIRMWARE).await.map_err(engine_error)?;
+        let archive = match namespace.attachment(id, FIRMWARE).await {
+            Err(novacron_backup::Error::Damaged(_)) if self.source.skip_damaged => {
+                return salvage::report_lost_firmware(node, self.key, self.volume, self.source)
+                    .await;
+            }
+            other => other.map_err(engine_error)?,
+        };
         driver.write(attachment.vm_uid, &archive).await?;
         // The VM's actor copies the new state to the store.
         let vm_key = key::object::<Vm>(Some(project_of(self.key)?), attachment.vm.as_str());

@@ -18,10 +18,11 @@ use novacron_model::{Error, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, object};
 use tokio::time::sleep;
 
-use super::{commit, current, disks, driver, repository, run_while};
+use super::{commit, current, disks, driver, repository, run_while, salvage};
 use crate::node::{Node, project_of};
 use crate::report;
 use crate::storage::volume_lock::VolumeLockGuard;
+use crate::storage::volume_record::{self, Content};
 
 const FILL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long after a failure the guest or server that caused it may still exist.
@@ -62,13 +63,14 @@ pub(crate) async fn run(
         current::<Volume>(node, state, key, volume.meta.uid).is_some_and(|now| {
             now.meta.generation == volume.meta.generation
                 && now.status.attachment == volume.status.attachment
-                && pending(&now).is_some()
+                && pending(&now).is_some_and(|now| now.request == source.request)
         })
     };
     match run_while(node, is_wanted, Box::pin(served.serve())).await {
         None => Ok(()),
         // The lock keeps a guest from starting on top of a server that would not be restarted.
         Some(Ok(_locks)) => {
+            volume_record::write(node, volume, Content::Complete).await?;
             served.report(RestorePhase::Done, None).await?;
             driver(node)?.forget_server(volume.meta.uid).await
         }
@@ -90,13 +92,22 @@ impl Served<'_> {
     async fn connect(&self) -> Result<BackupServer> {
         let (driver, uid, source) = (driver(self.node)?, self.volume.meta.uid, self.source);
         let vm = self.volume.status.attachment.as_ref().map(|attachment| attachment.vm_uid);
+        if source.skip_damaged && !salvage::is_reported(self.node, self.key, source) {
+            // The server of an earlier attempt fails at the damage.
+            driver.forget_server(uid).await?;
+        }
         if let Some(server) = driver.find_server(uid, vm).await? {
             return Ok(server);
         }
+        let namespace =
+            repository::open_namespace(self.node, self.key, &source.repository, &source.key)
+                .await?;
+        let lost =
+            salvage::find_lost(self.node, (self.key, self.volume), &namespace, source).await?;
         let (location, key) =
             repository::decrypt(self.node, self.key, &source.repository, &source.key).await?;
         let (backup, disk) = (source.id.to_string(), source.disk.to_string());
-        let config = DiskServerConfig { location, key: key.export(), backup, disk };
+        let config = DiskServerConfig { location, key: key.export(), backup, disk, lost };
         let config = serde_json::to_vec(&config).map_err(|it| Error::internal(it.to_string()))?;
         driver.start_server(uid, vm, &config).await
     }

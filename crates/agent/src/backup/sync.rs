@@ -1,70 +1,127 @@
-//! Copies backups between two repositories, for a job with the operation `sync`.
+//! Copies data between two repositories, for a job with the operation `sync` or `repair`.
 
-use novacron_backup::{Manifest, Namespace, SyncReport};
-use novacron_model::backup::job::BackupJobResult;
+use std::collections::BTreeSet;
+
+use novacron_backup::{Manifest, Namespace};
+use novacron_model::backup::job::BackupOperation;
 use novacron_model::task::step;
-use novacron_model::{BackupJob, Error, Name, Object, Result};
-use novacron_store::Key;
+use novacron_model::{Error, Name, Result};
+use novacron_store::version::BACKUP_INTEGRITY;
 use uuid::Uuid;
 
+use super::job::JobRun;
 use super::metadata::Metadata;
-use super::{engine_error, repository, transfer, with_progress};
-use crate::node::Node;
+use super::{archive, engine_error, known, repository, transfer, with_progress};
 
-/// Copies the selected backups of all the job's keys that the job's repository lacks.
-pub(super) async fn run(
-    node: &Node,
-    key: &Key,
-    job: &Object<BackupJob>,
-    from: &Name,
-    result: &mut BackupJobResult,
-) -> Result<()> {
-    let mut has_data = false;
-    for name in &job.spec.keys {
-        let (opened, secret) = repository::open(node, key, from, name).await?;
-        let source = match opened.namespace(&secret).await {
-            Err(novacron_backup::Error::WrongKey(_)) => continue,
-            other => other.map_err(engine_error)?,
-        };
-        has_data = true;
-        let (target, _) = repository::open(node, key, &job.spec.repository, name).await?;
-        let target = target.create_namespace(&secret).await.map_err(engine_error)?;
-        let report = copy(node, job, &source, &target).await?;
-        result.copied += report.copied.len() as u64;
-        result.stored.0 += report.stored_bytes;
+/// The namespace of one key in both repositories.
+struct Pair<'a> {
+    key: &'a Name,
+    source: Namespace,
+    target: Namespace,
+}
+
+impl JobRun<'_> {
+    pub(super) async fn copy_from(&mut self, from: &Name) -> Result<()> {
+        let (node, spec) = (self.node, &self.job.spec);
+        let mut has_data = false;
+        for key in &spec.keys {
+            let (opened, secret) = repository::open(node, self.key, from, key).await?;
+            let (target, _) = repository::open(node, self.key, &spec.repository, key).await?;
+            let source = match opened.namespace(&secret).await {
+                Err(novacron_backup::Error::WrongKey(_)) => None,
+                other => Some(other.map_err(engine_error)?),
+            };
+            let is_repair = spec.operation == BackupOperation::Repair;
+            let Some(source) = source else {
+                if let Some(target) = target.namespace(&secret).await.ok().filter(|_| is_repair) {
+                    self.verify(&target).await?;
+                }
+                continue;
+            };
+            has_data = true;
+            let target = target.create_namespace(&secret).await.map_err(engine_error)?;
+            let pair = Pair { key, source, target };
+            if is_repair {
+                self.verify_and_repair(&pair).await?;
+            } else {
+                self.sync(&pair, from).await?;
+            }
+        }
+        if has_data {
+            return Ok(());
+        }
+        Err(Error::conflict(format!("repository \"{from}\" has no data for the project's keys")))
+    }
+
+    /// Copies the selected backups that the target lacks, and repairs those with known damage.
+    async fn sync(&mut self, pair: &Pair<'_>, from: &Name) -> Result<()> {
+        let selected = self.select(&pair.source).await?;
+        let transfer = transfer(self.job.spec.bandwidth);
+        let measure = || (transfer.progress.done(), transfer.progress.total());
+        let work = pair.source.sync_to(&pair.target, Some(selected.as_slice()), &transfer);
+        let report = with_progress(self.node, (self.job.meta.uid, step::SYNC), measure, work).await;
+        let report = report.map_err(engine_error)?;
+        self.result.copied += report.copied.len() as u64;
+        self.result.stored.0 += report.stored_bytes;
         if let Some(id) = report.damaged.iter().find_map(|id| Uuid::parse_str(id).ok()) {
             let message = format!("backup {id} was not copied: it is damaged in \"{from}\"");
             let hint = format!("find it with `novacron backup verify --repository {from}`");
-            result.error = Some(Error::conflict(message).hint(hint));
+            self.result.error = Some(Error::conflict(message).hint(hint));
         }
+        let mut damaged = pair.target.suspect_backups().await.map_err(engine_error)?;
+        let known = known::in_namespace(self.node, self.key, &self.job.spec.repository, pair.key)?;
+        damaged.extend(known.into_iter().filter(|(_, known)| known.is_damaged).map(|(id, _)| id));
+        damaged.retain(|id| selected.contains(id) && !report.damaged.contains(id));
+        self.repair(pair, &damaged).await
     }
-    if has_data {
-        return Ok(());
-    }
-    Err(Error::conflict(format!("repository \"{from}\" has no data for the project's keys")))
-}
 
-async fn copy(
-    node: &Node,
-    job: &Object<BackupJob>,
-    source: &Namespace,
-    target: &Namespace,
-) -> Result<SyncReport> {
-    let selector = &job.spec.selector;
-    let is_selected = |manifest: &Manifest| {
-        let labels = Metadata::of(manifest).map(|metadata| metadata.labels).unwrap_or_default();
-        !super::archive::is_archive(manifest)
-            && selector.iter().all(|(key, value)| labels.get(key) == Some(value))
-    };
-    let listing = source.list().await.map_err(engine_error)?;
-    let selected = listing.backups.into_iter().filter(is_selected);
-    let mut only: Vec<String> = selected.map(|manifest| manifest.id).collect();
-    if selector.is_empty() {
-        // These are reported as not copied.
-        only.extend(listing.damaged);
+    /// Archives have no labels, so only a sync without a selector copies them.
+    async fn select(&self, source: &Namespace) -> Result<Vec<String>> {
+        let selector = &self.job.spec.selector;
+        let lists_archives = self.node.has_version(BACKUP_INTEGRITY);
+        let is_selected = |manifest: &Manifest| {
+            let labels = Metadata::of(manifest).map(|metadata| metadata.labels).unwrap_or_default();
+            (lists_archives || !archive::is_archive(manifest))
+                && selector.iter().all(|(key, value)| labels.get(key) == Some(value))
+        };
+        let listing = source.list().await.map_err(engine_error)?;
+        let selected = listing.backups.into_iter().filter(is_selected);
+        let mut ids: Vec<String> = selected.map(|manifest| manifest.id).collect();
+        if selector.is_empty() {
+            // These are reported as not copied.
+            ids.extend(listing.damaged);
+        }
+        Ok(ids)
     }
-    let transfer = transfer(job.spec.bandwidth);
-    let measure = || (transfer.progress.done(), transfer.progress.total());
-    let work = source.sync_to(target, Some(only.as_slice()), &transfer);
-    with_progress(node, (job.meta.uid, step::SYNC), measure, work).await.map_err(engine_error)
+
+    async fn verify_and_repair(&mut self, pair: &Pair<'_>) -> Result<()> {
+        let spec = &self.job.spec;
+        let earlier = self.result.damaged_backups.len();
+        self.verify(&pair.target).await?;
+        let found = self.result.damaged_backups.split_off(earlier);
+        let mut damaged: BTreeSet<String> = found.iter().map(Uuid::to_string).collect();
+        if spec.backup.is_none() {
+            let listed = pair.target.backup_ids().await.map_err(engine_error)?;
+            let known = known::in_namespace(self.node, self.key, &spec.repository, pair.key)?;
+            damaged.extend(known.into_keys().filter(|id| !listed.contains(id)));
+        }
+        // The next prune removes the damaged files that the repair has replaced.
+        self.result.damaged_files.clear();
+        self.repair(pair, &damaged).await
+    }
+
+    async fn repair(&mut self, pair: &Pair<'_>, ids: &BTreeSet<String>) -> Result<()> {
+        let transfer = transfer(self.job.spec.bandwidth);
+        let measure = || (transfer.progress.done(), transfer.progress.total());
+        let work = pair.target.repair_from(&pair.source, ids, &transfer);
+        let report = with_progress(self.node, (self.job.meta.uid, step::SYNC), measure, work).await;
+        let report = report.map_err(engine_error)?;
+        let parse = |id: &String| Uuid::parse_str(id).ok();
+        self.result.stored.0 += report.stored_bytes;
+        self.result.damaged_backups.extend(report.damaged.iter().filter_map(parse));
+        if self.node.has_version(BACKUP_INTEGRITY) {
+            self.result.repaired_backups.extend(report.intact.iter().filter_map(parse));
+        }
+        Ok(())
+    }
 }

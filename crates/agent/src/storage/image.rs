@@ -186,12 +186,16 @@ async fn fetch_source(
     if let Some(source) = source {
         pool.require_images()?.receive(&image_request(image), source, progress(node, uid)).await?;
     }
-    let content = pool.require_images()?.finish(uid, progress(node, uid)).await?;
+    let content = pool.require_images()?.finish(&image_request(image), progress(node, uid)).await?;
     Ok(ImageContent { ready: Some(node.now()), ..content })
 }
 
 pub(crate) fn image_request(image: &Object<Image>) -> ImageRequest {
-    ImageRequest { uid: image.meta.uid, sha256: image.spec.sha256.clone() }
+    ImageRequest {
+        uid: image.meta.uid,
+        sha256: image.spec.sha256.clone(),
+        format: image.spec.format,
+    }
 }
 
 pub(crate) fn progress(node: &Node, uid: Uuid) -> Progress {

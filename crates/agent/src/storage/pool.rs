@@ -9,6 +9,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_driver::Boot;
+use novacron_model::storage::image::ImageFormat;
 use novacron_model::storage::pool::{PoolSpec, PoolUsage};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
@@ -47,6 +48,8 @@ pub struct Opening<'a> {
     pub node: &'a str,
     /// This node has had the pool open before, so its storage must not be initialized again.
     pub was_opened: bool,
+    /// The UIDs of the cluster's pools.
+    pub all_pools: &'a [Uuid],
 }
 
 /// Opens pools by their spec; the node caches the opened pools.
@@ -131,6 +134,8 @@ pub struct ImageRequest {
     pub uid: Uuid,
     /// Lower-case hex SHA-256 that the source must have.
     pub sha256: Option<String>,
+    /// The format that the source must have.
+    pub format: Option<ImageFormat>,
 }
 
 /// Where an image's bytes come from.

@@ -29,7 +29,11 @@ const SECTION: &str = "data";
 
 /// Whether nothing is to be done for a volume until its object changes.
 pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
-    if archive::pending(volume).is_some() || volume.status.moving.is_some() {
+    let status = &volume.status;
+    if status.search_requested_at.is_some() {
+        return status.search_result.as_ref().is_some_and(|result| result.error.is_none());
+    }
+    if archive::pending(volume).is_some() || status.moving.is_some() {
         return false;
     }
     let is_archived = volume.status.is_archived() && volume.meta.deleting.is_none();
@@ -45,6 +49,7 @@ fn matches_spec(volume: &Object<Volume>) -> bool {
                 && data.observed_generation >= volume.meta.generation
                 && !data.is_short_of(volume.spec.size)
                 && data.limit_error.is_none()
+                && data.error.is_none()
         })
 }
 
@@ -89,6 +94,10 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
     if here.is_none_or(|location| location.node != node.config.node) || is_idle(&volume) {
         return Ok(Next::Idle);
     }
+    if volume.status.search_requested_at.is_some() {
+        super::volume_search::run(node, &state, slot.object_key(), &volume).await?;
+        return Ok(Next::Idle);
+    }
     if let Some(moving) = &volume.status.moving {
         Box::pin(super::volume_move::run(node, slot.object_key(), &volume, moving)).await?;
         return Ok(Next::Idle);
@@ -125,6 +134,7 @@ async fn delete(
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     pool.volumes().delete_volume(volume.meta.uid).await?;
     archive::discard(node, slot.object_key(), volume).await?;
+    pool.volumes().write_record(volume.meta.uid, None).await?;
     let restore = volume.status.restoring.as_ref();
     if let Some(backups) = node.config.hypervisor.backups().filter(|_| restore.is_some()) {
         backups.forget_server(volume.meta.uid).await?;
@@ -234,6 +244,7 @@ async fn ensure(
         };
         let request = PoolVolumeRequest { uid, size: volume.spec.size, format, image };
         if volume.spec.source.is_none() {
+            restore::announce(node, slot.object_key(), volume).await?;
             node.progress.step(uid, step::MAKE_DISK);
             let result = pool.volumes().ensure_volume(&request).await;
             node.progress.pause(uid);

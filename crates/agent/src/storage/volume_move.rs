@@ -26,6 +26,7 @@ use crate::node::{Node, project_of};
 use crate::report;
 use crate::storage::pool::Pool;
 use crate::storage::volume_lock::VolumeLockGuard;
+use crate::storage::volume_record::{self, Content, Record};
 
 /// How often the store is checked for a change that the move waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -208,11 +209,15 @@ impl Mover<'_> {
 
     async fn remove_source(&self) -> Result<()> {
         let (uid, moving, guest) = (self.volume.meta.uid, self.moving, self.guest().await?);
+        // The guest's I/O is held, so it cannot wait for a pool that fails.
+        let recorded = self.record(&moving.from, Content::Obsolete).await;
         if let Some(handle) = &guest {
             self.driver()?.switch(handle, moving.task).await?;
         }
         self.node.progress.step(uid, step::CLEAN_UP);
         self.pool(&moving.to).await?.volumes().source(uid, moving.to_format).await?;
+        self.record(&moving.to, Content::Complete).await?;
+        volume_record::unless_full(recorded)?;
         let from = self.pool(&moving.from).await?;
         if let Some(handle) = &guest
             && let Some(source) = find_copy(from.as_ref(), uid, moving.from_format).await?
@@ -222,7 +227,15 @@ impl Mover<'_> {
             self.node.config.hypervisor.destroy(handle).await?;
         }
         self.wait_for_view(|volume| volume.spec.pool == moving.to).await?;
-        from.volumes().delete_volume(uid).await
+        from.volumes().delete_volume(uid).await?;
+        from.volumes().write_record(uid, None).await
+    }
+
+    async fn record(&self, pool: &Name, content: Content) -> Result<()> {
+        let record =
+            Record { content, format: self.moving.to_format, independent: !self.moving.backed };
+        let pool = self.pool(pool).await?;
+        volume_record::write_in(self.node, pool.as_ref(), self.volume.meta.uid, record).await
     }
 
     async fn remove_target(&self) -> Result<()> {
@@ -254,6 +267,10 @@ impl Mover<'_> {
         {
             return Ok(false);
         }
-        to.volumes().require_transfers()?.discard_incoming(uid, moving.task).await.map(|()| true)
+        to.volumes().require_transfers()?.discard_incoming(uid, moving.task).await?;
+        if find_copy(to.as_ref(), uid, moving.to_format).await?.is_none() {
+            to.volumes().write_record(uid, None).await?;
+        }
+        Ok(true)
     }
 }

@@ -157,6 +157,7 @@ fn verb(row: Row, verb: &'static Verb, components: Components) -> Field {
         VerbResponse::Object => object.clone(),
         VerbResponse::Link => "SignInLink".to_owned(),
         VerbResponse::BackupKey => "ExportedBackupKey".to_owned(),
+        VerbResponse::PrunePreview => "PrunePreview".to_owned(),
     };
     let name = camel(&format!("{}{object}", verb.name));
     let field = Field::new(name, TypeRef::named_nn(result_type), move |ctx| {

@@ -202,6 +202,7 @@ fn verb(row: &Row, verb: &Verb) -> Operation {
         }
         VerbResponse::Link => operation.json_response(201, "The single-use link.", "SignInLink"),
         VerbResponse::BackupKey => operation.json_response(200, "The key.", "ExportedBackupKey"),
+        VerbResponse::PrunePreview => operation.json_response(200, "The backups.", "PrunePreview"),
     };
     operation.problems(&[404, 409, 422, 501, 507])
 }

@@ -117,6 +117,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<SignInAttempt>(&mut found);
     collect::<SignInLink>(&mut found);
     collect::<novacron_model::backup::key::ExportedBackupKey>(&mut found);
+    collect::<novacron_model::backup::policy::PrunePreview>(&mut found);
     collect::<Session>(&mut found);
     collect::<RefreshSession>(&mut found);
     collect::<ChangePassword>(&mut found);

@@ -2,7 +2,6 @@
 //! a fresh snapshot if a precondition fails.
 
 use novacron_control::cluster::data_key;
-use novacron_control::tenancy::quota;
 use novacron_control::{Admitted, Request, admission};
 use novacron_model::{Object, Project, Secret};
 use novacron_store::{CommitError, Txn, object};
@@ -72,9 +71,9 @@ pub(super) fn run_admission<T>(
         published: novacron_control::storage::catalogue::Published::default(),
     };
     let (mut admitted, value) = admit(&mut request)?;
-    // A worker has no replica and therefore no quota counters.
+    // A worker has no replica and therefore neither quota counters nor all references.
     if api.config.upstream.is_none() {
-        quota::charge(&state, &mut admitted.txn, now)?;
+        admission::finalize(&state, &mut admitted.txn, now)?;
         data_key::require_current_key(&state, &mut admitted.txn);
     }
     audit::record(api, caller, audited, &request, &mut admitted)?;

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use async_trait::async_trait;
 use novacron_control::cluster::maintenance;
 use novacron_control::storage::pending_image;
-use novacron_control::{DeleteOptions, Request, Resource};
+use novacron_control::{DeleteOptions, Request, Resource, reference};
 use novacron_model::meta::check_name;
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::storage::catalogue::{CatalogueEntry, is_entry};
@@ -160,7 +160,9 @@ impl<K: Resource> Operations for Typed<K> {
                 Ok((K::delete(request, &old, options)?, ()))
             });
         let refusal = admission.err().map(|refused| refused.error);
-        Ok(DeletePreview { refusal, ..K::preview_delete(&state, &object) })
+        let mut preview = K::preview_delete(&state, &object);
+        preview.warnings.extend(reference::describe_effects(&state, &object));
+        Ok(DeletePreview { refusal, ..preview })
     }
 }
 

@@ -140,7 +140,7 @@ pub async fn verb(
     let rendered = verbs::perform(api, caller, &row, verb, call.target(), body).await?;
     let status = match verb.response {
         VerbAnswer::Task => StatusCode::ACCEPTED,
-        VerbAnswer::Object | VerbAnswer::BackupKey => StatusCode::OK,
+        VerbAnswer::Object | VerbAnswer::BackupKey | VerbAnswer::PrunePreview => StatusCode::OK,
         VerbAnswer::Link => StatusCode::CREATED,
     };
     let mut response = object(status, &rendered);

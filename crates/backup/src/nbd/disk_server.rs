@@ -29,6 +29,9 @@ pub struct DiskServerConfig {
     /// The backup's id.
     pub backup: String,
     pub disk: String,
+    /// The damaged ranges of the disk that read as zeros.
+    #[serde(default)]
+    pub lost: Vec<Range<u64>>,
 }
 
 impl DiskServerConfig {
@@ -36,7 +39,8 @@ impl DiskServerConfig {
     pub async fn open(&self) -> Result<Arc<dyn BlockSource>> {
         let repository = Repository::open(&self.location).await?;
         let namespace = repository.namespace(&self.key.parse()?).await?;
-        Ok(Arc::new(Retrying(namespace.open_disk_for_guest(&self.backup, &self.disk).await?)))
+        let disk = namespace.open_disk_for_guest(&self.backup, &self.disk, &self.lost).await?;
+        Ok(Arc::new(Retrying(disk)))
     }
 }
 
@@ -52,9 +56,12 @@ impl BlockSource for Retrying {
         let deadline = Instant::now() + OUTAGE_MAX;
         loop {
             match self.0.read_at(offset, length).await {
-                Err(Error::Unreachable(_) | Error::Storage(_) | Error::NotRepository(_))
-                    if Instant::now() < deadline =>
-                {
+                Err(
+                    Error::Unreachable(_)
+                    | Error::Storage(_)
+                    | Error::NotRepository(_)
+                    | Error::OtherRepository(_),
+                ) if Instant::now() < deadline => {
                     sleep(RETRY_DELAY).await;
                 }
                 result => return result,

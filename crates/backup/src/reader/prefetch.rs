@@ -65,8 +65,13 @@ impl Drop for DemandFetch<'_> {
 }
 
 impl Namespace {
-    /// Like [`Self::open_disk`], with predictive prefetching in place of read-ahead.
-    pub async fn open_disk_for_guest(&self, id: &str, disk: &str) -> Result<PrefetchingReader> {
+    /// Like [`Self::open_disk_without`], with predictive prefetching in place of read-ahead.
+    pub async fn open_disk_for_guest(
+        &self,
+        id: &str,
+        disk: &str,
+        lost: &[Range<u64>],
+    ) -> Result<PrefetchingReader> {
         let source = self.manifest(id).await?.source_id;
         let profile_name =
             hex(&self.cipher.chunk_id(format!("profile/{source}/{disk}").as_bytes()));
@@ -76,7 +81,7 @@ impl Namespace {
         for profile in &earlier {
             state.model.add_profile(profile);
         }
-        let (disk, namespace) = (self.open_disk(id, disk).await?, self.clone());
+        let (disk, namespace) = (self.open_disk_without(id, disk, lost).await?, self.clone());
         let shared = Shared { disk, namespace, profile_name, earlier, state: Mutex::new(state) };
         let reader = PrefetchingReader(Arc::new(shared));
         tokio::spawn(save_periodically(Arc::downgrade(&reader.0)));

@@ -60,6 +60,10 @@ impl Storage for Directory {
         self.root.display().to_string()
     }
 
+    fn is_mountable(&self) -> bool {
+        true
+    }
+
     async fn put(&self, path: &str, data: Bytes) -> Result<()> {
         self.write(path, data, true).await.map(drop)
     }

@@ -2,15 +2,17 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::HttpError;
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{Certificate, ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use serde::{Deserialize, Serialize};
 
 use super::{Object, Storage};
@@ -27,6 +29,12 @@ pub struct S3Location {
     pub bucket: String,
     /// May be empty.
     pub prefix: String,
+    /// The endpoint's host name includes the bucket.
+    #[serde(default)]
+    pub virtual_hosted: bool,
+    /// PEM certificates to trust in addition to the system's.
+    #[serde(default)]
+    pub ca: Option<String>,
     pub access_key_id: String,
     pub secret_access_key: String,
 }
@@ -34,7 +42,11 @@ pub struct S3Location {
 impl fmt::Debug for S3Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let endpoint = self.endpoint.trim_end_matches('/');
-        write!(f, "{endpoint}/{}/{}", self.bucket, self.prefix.trim_matches('/'))
+        let prefix = self.prefix.trim_matches('/');
+        if self.virtual_hosted {
+            return write!(f, "{endpoint}/{prefix}");
+        }
+        write!(f, "{endpoint}/{}/{prefix}", self.bucket)
     }
 }
 
@@ -59,10 +71,38 @@ impl S3Location {
         };
         Err(Error::Invalid(format!("the S3 {problem}")))
     }
+
+    fn client_builder(&self) -> Result<AmazonS3Builder> {
+        let mut client = ClientOptions::new()
+            .with_allow_http(self.endpoint.starts_with("http://"))
+            .with_connect_timeout(Duration::from_secs(5))
+            // Long enough for two packs at once over a link of 1 Mbit/s.
+            .with_timeout(Duration::from_mins(5));
+        if let Some(pem) = &self.ca {
+            let certificates = Certificate::from_pem_bundle(pem.as_bytes())
+                .map_err(|_| Error::Invalid("the S3 CA certificate is not valid PEM".into()))?;
+            client = certificates.into_iter().fold(client, ClientOptions::with_root_certificate);
+        }
+        Ok(AmazonS3Builder::new()
+            .with_client_options(client)
+            .with_retry(RetryConfig { max_retries: 5, ..RetryConfig::default() })
+            .with_endpoint(self.endpoint.trim_end_matches('/'))
+            .with_virtual_hosted_style_request(self.virtual_hosted)
+            .with_region(if self.region.is_empty() { "us-east-1" } else { &self.region })
+            .with_bucket_name(&self.bucket)
+            .with_access_key_id(&self.access_key_id)
+            .with_secret_access_key(&self.secret_access_key)
+            .with_disable_bulk_delete(true))
+    }
 }
 
 pub(super) struct S3 {
     store: AmazonS3,
+    builder: AmazonS3Builder,
+    /// Set once the server has asked for checksums, as with Object Lock. Others may reject them.
+    with_checksums: OnceLock<AmazonS3>,
+    /// The server does not implement `If-None-Match`, as Backblaze B2 does not.
+    lacks_conditional_put: AtomicBool,
     prefix: Path,
     description: String,
     /// The endpoint, bucket and access key id, which errors must not contain.
@@ -72,28 +112,50 @@ pub(super) struct S3 {
 impl S3 {
     pub fn new(location: &S3Location) -> Result<Self> {
         location.validate()?;
-        let client = ClientOptions::new()
-            .with_allow_http(location.endpoint.starts_with("http://"))
-            .with_connect_timeout(Duration::from_secs(5))
-            // Long enough for two packs at once over a link of 1 Mbit/s.
-            .with_timeout(Duration::from_mins(5));
-        let region = if location.region.is_empty() { "us-east-1" } else { &location.region };
-        let store = AmazonS3Builder::new()
-            .with_client_options(client)
-            .with_retry(RetryConfig { max_retries: 5, ..RetryConfig::default() })
-            .with_endpoint(location.endpoint.trim_end_matches('/'))
-            .with_region(region)
-            .with_bucket_name(&location.bucket)
-            .with_access_key_id(&location.access_key_id)
-            .with_secret_access_key(&location.secret_access_key)
-            .with_disable_bulk_delete(true)
+        let builder = location.client_builder()?;
+        let store = builder
+            .clone()
             .build()
             .map_err(|error| Error::Invalid(format!("the S3 location is invalid: {error}")))?;
         let prefix = Path::parse(location.prefix.trim_matches('/'))
             .map_err(|error| Error::Invalid(format!("the S3 prefix is invalid: {error}")))?;
         let host = location.endpoint.split('/').nth(2).unwrap_or_default().to_owned();
         let private = [host, location.bucket.clone(), location.access_key_id.clone()];
-        Ok(Self { store, prefix, description: format!("{location:?}"), private })
+        Ok(Self {
+            store,
+            builder,
+            with_checksums: OnceLock::new(),
+            lacks_conditional_put: AtomicBool::new(false),
+            prefix,
+            description: format!("{location:?}"),
+            private,
+        })
+    }
+
+    async fn upload(&self, path: &str, data: Bytes, mode: PutMode) -> object_store::Result<()> {
+        let object = self.path(path);
+        if self.with_checksums.get().is_none() {
+            match self.store.put_opts(&object, data.clone().into(), mode.clone().into()).await {
+                Err(error) if asks_for_checksum(&error.to_string()) => {}
+                result => return result.map(drop),
+            }
+        }
+        let store = if let Some(store) = self.with_checksums.get() {
+            store
+        } else {
+            let store = self.builder.clone().with_checksum_algorithm(Checksum::SHA256).build()?;
+            self.with_checksums.get_or_init(|| store)
+        };
+        store.put_opts(&object, data.into(), mode.into()).await.map(drop)
+    }
+
+    /// The check is not atomic: of two writers that race for one name, the last one wins.
+    async fn put_if_absent(&self, path: &str, data: Bytes) -> Result<bool> {
+        let existing = self.store.head(&self.path(path)).await;
+        if optional(existing.map_err(|error| self.classify(path, &error)))?.is_some() {
+            return Ok(false);
+        }
+        self.put(path, data).await.map(|()| true)
     }
 
     fn path(&self, path: &str) -> Path {
@@ -106,7 +168,10 @@ impl S3 {
         let detail = stable_description(&full, &self.private);
         let mentions = |codes: &[&str]| codes.iter().any(|code| full.contains(code));
         let first: &(dyn std::error::Error + 'static) = error;
-        let mut causes = std::iter::successors(Some(first), |cause| (*cause).source());
+        let causes = || std::iter::successors(Some(first), |cause| (*cause).source());
+        if let Some(problem) = causes().find_map(|cause| certificate_problem(&cause.to_string())) {
+            return Error::Certificate(problem);
+        }
         match error {
             _ if mentions(&["NoSuchBucket"]) => Error::Storage("the bucket does not exist".into()),
             _ if mentions(&["QuotaExceeded", "StorageFull", "507 Insufficient"]) => {
@@ -121,10 +186,35 @@ impl S3 {
             _ if mentions(&["416 Range"]) => {
                 Error::Damaged(format!("a truncated object ({detail})"))
             }
-            _ if causes.any(<dyn std::error::Error>::is::<HttpError>) => Error::Unreachable(detail),
+            _ if causes().any(<dyn std::error::Error>::is::<HttpError>) => {
+                Error::Unreachable(detail)
+            }
             _ => Error::Storage(detail),
         }
     }
+}
+
+fn asks_for_checksum(error: &str) -> bool {
+    let error = error.to_ascii_lowercase();
+    let names = ["content-md5", "contentmd5", "x-amz-checksum", "x-amz-sdk-checksum"];
+    error.contains("400 bad request") && names.iter().any(|name| error.contains(name))
+}
+
+/// Describes an error of the TLS library, without the server's name.
+fn certificate_problem(error: &str) -> Option<&'static str> {
+    let (_, cause) = error.split_once("invalid peer certificate")?;
+    let cause = cause.to_ascii_lowercase().replace(' ', "");
+    Some(if cause.contains("expired") {
+        "it has expired"
+    } else if cause.contains("notvalidyet") {
+        "it is not valid yet; check the node's clock"
+    } else if cause.contains("notvalidforname") {
+        "it is not valid for the host name in the URL"
+    } else if cause.contains("causedasendentity") {
+        "it is a CA certificate; the server needs one with CA:FALSE"
+    } else {
+        "no trusted CA has signed it; give the CA's certificate with --ca"
+    })
 }
 
 /// The cause of a failed request, without its duration and request id. Callers compare errors to
@@ -151,17 +241,19 @@ impl Storage for S3 {
     }
 
     async fn put(&self, path: &str, data: Bytes) -> Result<()> {
-        self.store
-            .put(&self.path(path), data.into())
-            .await
-            .map(drop)
-            .map_err(|e| self.classify(path, &e))
+        self.upload(path, data, PutMode::Overwrite).await.map_err(|e| self.classify(path, &e))
     }
 
     async fn put_new(&self, path: &str, data: Bytes) -> Result<bool> {
-        let mode = PutMode::Create.into();
-        match self.store.put_opts(&self.path(path), data.clone().into(), mode).await {
-            Ok(_) => Ok(true),
+        if self.lacks_conditional_put.load(Ordering::Relaxed) {
+            return self.put_if_absent(path, data).await;
+        }
+        match self.upload(path, data.clone(), PutMode::Create).await {
+            Ok(()) => Ok(true),
+            Err(error) if error.to_string().contains("501 Not Implemented") => {
+                self.lacks_conditional_put.store(true, Ordering::Relaxed);
+                self.put_if_absent(path, data).await
+            }
             // The client retries, so the existing object may be from its own first attempt.
             Err(object_store::Error::AlreadyExists { .. }) => {
                 Ok(self.get(path, None).await? == data)

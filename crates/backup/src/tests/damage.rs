@@ -18,7 +18,7 @@ async fn a_flip_in_any_byte_is_found_and_names_the_affected_backups() {
     back_up(&namespace, "b", &[1; 20]).await;
     back_up(&namespace, "c", &[2; 20]).await;
     let mut random = Random::new(0);
-    for path in storage.paths("") {
+    for path in storage.paths("").into_iter().filter(|path| path != "id") {
         let affected = match path.split_once("/backups/") {
             Some((_, id)) => vec![id],
             None if path == shared_pack => vec!["a", "b"],
@@ -84,7 +84,7 @@ async fn a_damaged_manifest_is_listed_and_stops_prune() {
     back_up(&namespace, "a", &disk(&[1])).await;
     storage.flip_bit(&storage.paths("/backups/")[0], 400);
     assert_eq!(namespace.list().await.unwrap().damaged, ["a"]);
-    assert!(matches!(namespace.prune(&no_grace()).await, Err(Error::Damaged(_))));
+    assert_eq!(namespace.prune(&no_grace()).await, Err(Error::DamagedManifest("a".into())));
     assert!(storage.paths("/marks/").is_empty());
     namespace.delete("a").await.unwrap();
     assert_eq!(prune_twice(&namespace, true).await.deleted_packs, 1);

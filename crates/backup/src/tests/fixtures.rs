@@ -63,7 +63,8 @@ impl Memory {
     }
 
     pub fn paths(&self, part: &str) -> Vec<String> {
-        self.objects().keys().filter(|path| path.contains(part)).cloned().collect()
+        let is_wanted = |path: &&String| path.contains(part) && !path.contains("/.");
+        self.objects().keys().filter(is_wanted).cloned().collect()
     }
 
     pub fn flip_bit(&self, path: &str, bit: usize) {

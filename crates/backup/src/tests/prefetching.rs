@@ -37,14 +37,14 @@ async fn a_boot_is_prefetched_from_the_profile_of_an_earlier_backup() {
     let (storage, namespace) = empty().await;
     back_up_blocks(&namespace, "monday").await;
     back_up_blocks(&namespace, "tuesday").await;
-    let first = namespace.open_disk_for_guest("monday", "root").await.unwrap();
+    let first = namespace.open_disk_for_guest("monday", "root", &[]).await.unwrap();
     assert_eq!(boot(&first, 60).await, 0);
     first.save_profile().await.unwrap();
-    let second = namespace.open_disk_for_guest("tuesday", "root").await.unwrap();
+    let second = namespace.open_disk_for_guest("tuesday", "root", &[]).await.unwrap();
     assert_eq!(boot(&second, 20).await, 8);
 
     storage.flip_bit(&storage.paths("/profiles/")[0], 300);
-    let third = namespace.open_disk_for_guest("tuesday", "root").await.unwrap();
+    let third = namespace.open_disk_for_guest("tuesday", "root", &[]).await.unwrap();
     assert_eq!(boot(&third, 20).await, 0, "a damaged profile is ignored");
 }
 
@@ -52,10 +52,10 @@ async fn a_boot_is_prefetched_from_the_profile_of_an_earlier_backup() {
 async fn no_prefetch_starts_while_a_demand_read_waits() {
     let (storage, namespace) = empty().await;
     back_up_blocks(&namespace, "monday").await;
-    let first = namespace.open_disk_for_guest("monday", "root").await.unwrap();
+    let first = namespace.open_disk_for_guest("monday", "root", &[]).await.unwrap();
     boot(&first, 60).await;
     first.save_profile().await.unwrap();
-    let reader = namespace.open_disk_for_guest("monday", "root").await.unwrap();
+    let reader = namespace.open_disk_for_guest("monday", "root", &[]).await.unwrap();
     boot(&reader, 20).await;
     let before = reader.activity().1;
 

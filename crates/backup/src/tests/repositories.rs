@@ -111,8 +111,10 @@ impl Drop for Server {
     }
 }
 
-fn s3_location(endpoint: &str) -> S3Location {
+pub(super) fn s3_location(endpoint: &str) -> S3Location {
     S3Location {
+        virtual_hosted: false,
+        ca: None,
         endpoint: endpoint.into(),
         region: String::new(),
         bucket: "backups".into(),

@@ -43,11 +43,12 @@ pub struct DetachArgs {
 }
 
 pub async fn attach(session: &Session, args: AttachArgs) -> Result<()> {
+    let mut body = json!({});
+    put(&mut body, "vm", args.to.clone());
     let vm = match args.to {
         Some(vm) => vm,
         None => session.get(&NOUN, &args.backup).await?.spec.vm.to_string(),
     };
-    let mut body = json!({"vm": vm});
     put(&mut body, "disk", args.disk);
     put(&mut body, "name", args.name);
     let path = NOUN.path(&session.project, &args.backup) + "/attach";

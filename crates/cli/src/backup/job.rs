@@ -1,9 +1,10 @@
-//! `backup verify`, `backup prune` and `backup scan`, which run backup jobs.
+//! The commands that run backup jobs: `verify`, `repair`, `prune`, `scan` and `sync`.
 
 use clap::Args;
 use novacron_model::backup::job::{BackupJobResult, BackupOperation};
 use novacron_model::{BackupJob, Bytes, Object, Seconds};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::{choose_repository, timestamped};
 use crate::args::{LabelArgs, WaitArgs, bandwidth, draft, put, typed};
@@ -41,6 +42,9 @@ pub struct PruneArgs {
     /// Keep unused data for this long after a prune has marked it [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     grace: Option<Seconds>,
+    /// Free all data of a key although the repository does not record that its backups were deleted
+    #[arg(long)]
+    allow_empty: bool,
     #[command(flatten)]
     job: JobArgs,
 }
@@ -60,25 +64,58 @@ pub struct SyncArgs {
     wait: WaitArgs,
 }
 
+#[derive(Debug, Clone, Args)]
+pub struct RepairArgs {
+    /// Name of the backup [default: all of the project's data in --repository]
+    #[arg(conflicts_with = "repository", required_unless_present = "repository")]
+    backup: Option<String>,
+    /// Repository to repair
+    #[arg(long)]
+    repository: Option<String>,
+    /// Repository that has the replicas
+    #[arg(long, value_name = "REPOSITORY")]
+    from: String,
+    /// Transfer limit per second, such as 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
+    bandwidth: Option<Bytes>,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+pub async fn repair(session: &Session, args: RepairArgs) -> Result<()> {
+    let RepairArgs { backup, repository, from, bandwidth, wait } = args;
+    let scope = VerifyArgs { backup, bandwidth, job: JobArgs { repository, wait } };
+    read_back(session, "repair", json!({"from": from}), scope).await
+}
+
 pub async fn sync(session: &Session, args: SyncArgs) -> Result<()> {
     let mut spec = json!({"from": args.from});
     put(&mut spec, "bandwidth", args.bandwidth.map(|limit| limit.0));
     run(session, "sync", spec, JobArgs { repository: Some(args.to), wait: args.wait }).await
 }
 
-pub async fn verify(session: &Session, mut args: VerifyArgs) -> Result<()> {
+pub async fn verify(session: &Session, args: VerifyArgs) -> Result<()> {
+    read_back(session, "verify", json!({}), args).await
+}
+
+async fn read_back(
+    session: &Session,
+    operation: &str,
+    mut spec: Value,
+    mut args: VerifyArgs,
+) -> Result<()> {
     if let Some(backup) = &args.backup {
         let backup = session.get(&super::NOUN, backup).await?;
         args.job.repository = Some(backup.spec.repository.to_string());
     }
-    let mut spec = json!({});
     put(&mut spec, "backup", args.backup);
     put(&mut spec, "bandwidth", args.bandwidth.map(|limit| limit.0));
-    run(session, "verify", spec, args.job).await
+    run(session, operation, spec, args.job).await
 }
 
 pub async fn prune(session: &Session, args: PruneArgs) -> Result<()> {
     let mut spec = json!({});
+    put(&mut spec, "allow_empty", args.allow_empty.then_some(true));
     put(&mut spec, "grace", args.grace.map(|grace| grace.0));
     run(session, "prune", spec, args.job).await
 }
@@ -100,8 +137,13 @@ async fn run(session: &Session, operation: &str, mut spec: Value, args: JobArgs)
 }
 
 fn summary(job: &Object<BackupJob>) -> String {
-    let BackupJobResult { backups, verified, freed, pending, copied, stored, .. } =
-        job.status.result.clone().unwrap_or_default();
+    let result = job.status.result.clone().unwrap_or_default();
+    let BackupJobResult { backups, verified, freed, pending, copied, stored, .. } = result;
+    let count = |label: &str, ids: &[Uuid]| match ids.len() {
+        0 => String::new(),
+        count => format!(", {label}: {count}"),
+    };
+    let (repaired, missing) = (&result.repaired_backups, count("missing", &result.missing_backups));
     match job.spec.operation {
         BackupOperation::Verify => {
             format!("no damage found; backups: {backups}, data read: {}", size(verified))
@@ -110,10 +152,16 @@ fn summary(job: &Object<BackupJob>) -> String {
         BackupOperation::Prune => {
             format!("freed {}; a prune after the grace period frees {}", size(freed), size(pending))
         }
-        BackupOperation::Sync => format!("backups copied: {copied}, stored: {}", size(stored)),
+        BackupOperation::Sync => {
+            let repaired = count("repaired", repaired);
+            format!("backups copied: {copied}, stored: {}{repaired}{missing}", size(stored))
+        }
+        BackupOperation::Repair => {
+            format!("backups repaired: {}, stored: {}", repaired.len(), size(stored))
+        }
         BackupOperation::Scan => {
             let added = job.status.scan.as_ref().map_or(0, |scan| scan.added);
-            format!("backups found: {backups}, new to the project: {added}")
+            format!("backups found: {backups}, new to the project: {added}{missing}")
         }
     }
 }

@@ -51,7 +51,7 @@ pub enum KeyCommand {
         #[arg(long)]
         repository: Option<String>,
     },
-    /// Delete keys that no backup uses
+    /// Delete keys that no backup uses; with --force, also one that kept data still needs
     Delete(DeleteArgs),
 }
 

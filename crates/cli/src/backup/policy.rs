@@ -1,5 +1,7 @@
 //! `novacron backup policy …`
 
+mod prune;
+
 use clap::{Args, Subcommand};
 use novacron_model::backup::policy::{BackupPolicySpec, CoveredVm, PolicyRun};
 use novacron_model::backup::schedule::BackupDay;
@@ -27,6 +29,7 @@ const NOUN: ResourceKind<BackupPolicy> = ResourceKind::new(&[
     Column::new("Schedule", |policy| schedule(&policy.spec)),
     Column::new("Next run", |it| seconds(it.status.coverage.as_ref().and_then(|it| it.next))),
     Column::detail("Keeps", |policy| retention(&policy.spec)),
+    Column::detail("Excluded disks", |policy| text(&policy.spec.exclude_disks)),
     Column::detail("Verification", |policy| verification(&policy.spec)),
     Column::detail("Scrubbed", |policy| seconds(policy.status.maintenance.scrubbed)),
     Column::detail("Bandwidth", |policy| size(policy.spec.bandwidth)),
@@ -55,7 +58,9 @@ pub enum PolicyCommand {
         args: PolicyArgs,
         /// Remove a setting; may be repeated
         #[arg(long, value_name = "SETTING")]
-        #[arg(value_parser = ["every", "days", "replicate-to", "bandwidth", "quota"])]
+        #[arg(value_parser = [
+            "every", "days", "replicate-to", "bandwidth", "quota", "exclude-disks",
+        ])]
         unset: Vec<String>,
     },
     /// Edit a policy in your text editor
@@ -67,6 +72,8 @@ pub enum PolicyCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
+    /// Delete a policy's expired backups now, and free their space
+    Prune(prune::PruneArgs),
     /// Delete policies; their backups stay
     Delete(DeleteArgs),
 }
@@ -123,6 +130,9 @@ pub struct PolicyArgs {
     /// Keep the last backup of N years
     #[arg(long, value_name = "N")]
     keep_yearly: Option<u32>,
+    /// Leave out the disks with this name; may be repeated
+    #[arg(long = "exclude-disk", value_name = "DISK")]
+    exclude_disks: Vec<String>,
     /// Limit per second for all transfers together, such as 50MiB
     #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
     bandwidth: Option<Bytes>,
@@ -198,6 +208,11 @@ impl PolicyArgs {
         put(&mut spec, "repository", self.repository.clone());
         put(&mut spec, "replicate_to", self.replicate_to.clone());
         put(&mut spec, "key", self.key.clone());
+        put(
+            &mut spec,
+            "exclude_disks",
+            Some(self.exclude_disks.clone()).filter(|disks| !disks.is_empty()),
+        );
         put(&mut spec, "bandwidth", self.bandwidth.map(|limit| limit.0));
         put(&mut spec, "quota", self.quota.map(|quota| quota.0));
         put(&mut spec, "parallel", self.parallel);
@@ -238,6 +253,7 @@ pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
             let sentence = format!("{} ran without errors", NOUN.display_name(&name.policy));
             task::wait_and_report(session, response, &wait, &sentence, Some(path)).await
         }
+        PolicyCommand::Prune(args) => prune::run(session, args).await,
         PolicyCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
     }
 }

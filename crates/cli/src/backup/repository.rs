@@ -1,20 +1,21 @@
 //! `novacron repository …`: backup repositories.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use novacron_model::backup::repository::RepositoryState;
 use novacron_model::{Object, Repository};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put};
 use crate::decode::decode;
 use crate::failure::{Failure, Result, TIMEOUT};
-use crate::prompt;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, list, set};
+use crate::{input, prompt};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLLS_MAX: u32 = 1800;
@@ -30,6 +31,7 @@ const NOUN: ResourceKind<Repository> = ResourceKind::new(&[
     Column::detail("Access key", |repository| {
         text(&repository.spec.s3.as_ref().map(|s3| &s3.access_key_id))
     }),
+    Column::detail("ID", |repository| text(&repository.expected_id())),
     Column::AGE,
     Column::LABELS,
     Column::OWNER,
@@ -47,16 +49,8 @@ pub enum RepositoryCommand {
         /// Name of the repository
         repository: String,
     },
-    /// Change the S3 credentials or labels of a repository
-    Set {
-        /// Name of the repository
-        repository: String,
-        /// New S3 access key id; the secret access key is read from stdin
-        #[arg(long, value_name = "ID")]
-        access_key_id: Option<String>,
-        #[command(flatten)]
-        labels: LabelArgs,
-    },
+    /// Change the location, the S3 settings or the labels of a repository
+    Set(SetArgs),
     /// Disconnect repositories that no backup refers to; their data is kept
     Delete(DeleteArgs),
 }
@@ -68,17 +62,65 @@ pub struct CreateArgs {
     /// Absolute path of a directory that all nodes share
     #[arg(long, value_name = "DIR", required_unless_present = "s3", conflicts_with = "s3")]
     path: Option<String>,
-    /// URL with the endpoint, the bucket and optionally a prefix
+    /// URL of a bucket and optionally a prefix: `https://HOST/BUCKET` or `s3://BUCKET`
     #[arg(long, value_name = "URL", requires = "access_key_id")]
     s3: Option<String>,
+    #[command(flatten)]
+    options: S3Args,
+    #[command(flatten)]
+    labels: LabelArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct SetArgs {
+    /// Name of the repository
+    repository: String,
+    /// Directory to which its files were moved
+    #[arg(long, value_name = "DIR", conflicts_with = "s3")]
+    path: Option<String>,
+    /// URL to which its objects were moved
+    #[arg(long, value_name = "URL", requires = "access_key_id")]
+    s3: Option<String>,
+    #[command(flatten)]
+    options: S3Args,
+    /// Accept the storage with this ID at the repository's location
+    #[arg(long)]
+    id: Option<String>,
+    #[command(flatten)]
+    labels: LabelArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+struct S3Args {
     /// S3 access key id; the secret access key is read from stdin
     #[arg(long, value_name = "ID", conflicts_with = "path")]
     access_key_id: Option<String>,
-    /// S3 region [default: us-east-1]
+    /// S3 region [default: the one in the host name, or us-east-1]
     #[arg(long, conflicts_with = "path")]
     region: Option<String>,
-    #[command(flatten)]
-    labels: LabelArgs,
+    /// PEM file of the CA that signed the S3 server's certificate
+    #[arg(long, value_name = "FILE", conflicts_with = "path")]
+    ca: Option<PathBuf>,
+    /// The URL's host name starts with the bucket [default: detected for well-known providers]
+    #[arg(long, requires = "s3", conflicts_with = "path")]
+    virtual_hosted: bool,
+}
+
+impl S3Args {
+    /// The given flags, as the `s3` field of a spec or of a merge patch.
+    fn spec(self, url: Option<String>) -> Result<Value> {
+        let mut s3 = json!({});
+        put(&mut s3, "url", url);
+        put(&mut s3, "region", self.region);
+        put(&mut s3, "ca", self.ca.as_deref().map(input::read_text).transpose()?);
+        put(&mut s3, "virtual_hosted", self.virtual_hosted.then_some(true));
+        if let Some(id) = self.access_key_id {
+            s3["access_key_id"] = id.into();
+            s3["secret_access_key"] =
+                prompt::hidden("Secret access key: ", "secret access key")?.into();
+        }
+        Ok(s3)
+    }
 }
 
 pub async fn run(session: &Session, command: RepositoryCommand) -> Result<()> {
@@ -86,42 +128,58 @@ pub async fn run(session: &Session, command: RepositoryCommand) -> Result<()> {
         RepositoryCommand::Create(args) => create(session, args).await,
         RepositoryCommand::List(args) => list::list(session, &NOUN, &args).await,
         RepositoryCommand::Show { repository } => session.show(&NOUN, &repository).await,
-        RepositoryCommand::Set { repository, access_key_id, labels } => {
-            let spec = match access_key_id {
-                Some(id) => json!({"s3": {"access_key_id": id, "secret_access_key": secret()?}}),
-                None => json!({}),
-            };
-            set::set(session, &NOUN, &repository, &labels, spec).await
-        }
+        RepositoryCommand::Set(args) => change(session, args).await,
         RepositoryCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
     }
-}
-
-fn secret() -> Result<String> {
-    prompt::hidden("Secret access key: ", "secret access key")
 }
 
 async fn create(session: &Session, args: CreateArgs) -> Result<()> {
     let (name, mut spec) = (&args.repository, json!({}));
     put(&mut spec, "path", args.path);
-    if let Some(url) = args.s3 {
-        spec["s3"] = json!({"url": url, "access_key_id": args.access_key_id});
-        spec["s3"]["secret_access_key"] = secret()?.into();
-        put(&mut spec["s3"], "region", args.region);
+    if args.s3.is_some() {
+        spec["s3"] = args.options.spec(args.s3)?;
     }
     session.create(&NOUN, &draft(name, &args.labels, &spec)).await?;
+    let hint = format!("it is retried until you run `novacron repository delete {name}`");
+    let value = wait_for_check(session, name, hint).await?;
+    session.report(&format!("{} created", NOUN.display_name(name)), &value)
+}
+
+async fn change(session: &Session, args: SetArgs) -> Result<()> {
+    let (name, mut patch) = (&args.repository, json!({}));
+    let virtual_hosted = args.options.virtual_hosted;
+    let is_moved = args.path.is_some() || args.s3.is_some() || args.id.is_some();
+    if args.path.is_some() {
+        patch = json!({"path": args.path, "s3": null});
+    } else if args.s3.is_some() {
+        patch = json!({"path": null, "s3": args.options.spec(args.s3)?});
+        patch["s3"]["virtual_hosted"] = virtual_hosted.into();
+    } else {
+        put(&mut patch, "s3", Some(args.options.spec(None)?).filter(|s3| *s3 != json!({})));
+    }
+    put(&mut patch, "id", args.id);
+    set::set(session, &NOUN, name, &args.labels, patch).await?;
+    if is_moved {
+        let hint = "nothing was written there; move its files first, or set the earlier location";
+        wait_for_check(session, name, hint.to_owned()).await?;
+    }
+    Ok(())
+}
+
+/// Returns the repository once a node has opened it.
+async fn wait_for_check(session: &Session, name: &str, hint: String) -> Result<Value> {
     let shown = NOUN.display_name(name);
     for _ in 0..POLLS_MAX {
         let value = session.read(&NOUN, name).await?;
         let status = decode::<Object<Repository>>(&value)?.status;
         match status.state {
             RepositoryState::Pending => tokio::time::sleep(POLL_INTERVAL).await,
-            RepositoryState::Ready => return session.report(&format!("{shown} created"), &value),
+            RepositoryState::Ready => return Ok(value),
             RepositoryState::Failed => {
                 let reason = status.reason.unwrap_or_default();
-                return Err(Failure::failed(format!("{shown} cannot be opened: {reason}")).hint(
-                    format!("it is retried until you run `novacron repository delete {name}`"),
-                ));
+                return Err(
+                    Failure::failed(format!("{shown} cannot be opened: {reason}")).hint(hint)
+                );
             }
         }
     }

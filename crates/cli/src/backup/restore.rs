@@ -1,9 +1,10 @@
 //! `backup restore`
 
 use clap::Args;
+use novacron_model::backup::restore::{LostData, LostRange};
 use novacron_model::task::TaskStatus;
 use novacron_model::{Bytes, Vm, Volume};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::NOUN;
 use crate::args::{WaitArgs, bandwidth, put};
@@ -12,7 +13,11 @@ use crate::decode::decode_field;
 use crate::failure::Result;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
+use crate::table::lines;
 use crate::{output, prompt, task};
+
+const VM: ResourceKind<Vm> = ResourceKind::new(&[]);
+const VOLUME: ResourceKind<Volume> = ResourceKind::new(&[]);
 
 #[derive(Debug, Clone, Args)]
 pub struct RestoreArgs {
@@ -45,6 +50,15 @@ pub struct RestoreArgs {
     /// Create the VM without NICs
     #[arg(long)]
     disconnected: bool,
+    /// Keep the MAC addresses, SMBIOS UUID and cloud-init instance of the original, which is gone
+    #[arg(long, conflicts_with_all = ["disk", "in_place"])]
+    keep_identity: bool,
+    /// Create the VM without the original's labels, so that no load balancer or policy selects it
+    #[arg(long, conflicts_with_all = ["disk", "in_place"])]
+    no_labels: bool,
+    /// Write zeros in place of damaged data, and list the lost ranges
+    #[arg(long, conflicts_with = "in_place")]
+    skip_damaged: bool,
     /// Skip the confirmation prompt of --in-place
     #[arg(short, long)]
     yes: bool,
@@ -57,37 +71,46 @@ pub(super) fn mapping(text: &str) -> Result<(String, String), String> {
     Ok((from.to_owned(), to.to_owned()))
 }
 
+impl RestoreArgs {
+    fn body(&self) -> Value {
+        let networks: Vec<_> =
+            self.networks.iter().map(|(from, to)| json!({"from": from, "to": to})).collect();
+        let mut body = json!({
+            "in_place": self.in_place, "networks": networks, "disconnected": self.disconnected,
+        });
+        put(&mut body, "name", self.name.clone());
+        put(&mut body, "disk", self.disk.clone());
+        put(&mut body, "pool", self.pool.clone());
+        put(&mut body, "run", (self.start || self.instant).then_some("running"));
+        put(&mut body, "instant", self.instant.then_some(true));
+        put(&mut body, "bandwidth", self.bandwidth.map(|limit| limit.0));
+        put(&mut body, "keep_identity", self.keep_identity.then_some(true));
+        put(&mut body, "no_labels", self.no_labels.then_some(true));
+        put(&mut body, "skip_damaged", self.skip_damaged.then_some(true));
+        body
+    }
+}
+
 pub async fn run(session: &Session, args: RestoreArgs) -> Result<()> {
-    let original = session.get(&NOUN, &args.backup).await?.spec.vm;
-    let (target, target_path) = match &args.disk {
-        Some(disk) if !args.in_place => {
-            let name = args.name.clone().unwrap_or_else(|| format!("{original}-{disk}"));
-            let noun = ResourceKind::<Volume>::new(&[]);
-            (noun.display_name(&name), noun.path(&session.project, &name))
-        }
-        _ => {
-            let name = args.name.as_deref().unwrap_or(original.as_str());
-            let noun = ResourceKind::<Vm>::new(&[]);
-            (noun.display_name(name), noun.path(&session.project, name))
-        }
+    let backup = session.get(&NOUN, &args.backup).await?;
+    let (original, is_archive) =
+        (&backup.spec.vm, backup.status.data.is_some_and(|data| data.is_archive));
+    let disk = args.disk.as_ref().filter(|_| !args.in_place && !is_archive);
+    let default_name = || disk.map_or(original.to_string(), |disk| format!("{original}-{disk}"));
+    let (name, is_volume) =
+        (args.name.clone().unwrap_or_else(default_name), is_archive || disk.is_some());
+    let (target, target_path) = if is_volume {
+        (VOLUME.display_name(&name), VOLUME.path(&session.project, &name))
+    } else {
+        (VM.display_name(&name), VM.path(&session.project, &name))
     };
     let source = NOUN.display_name(&args.backup);
     if args.in_place {
         let question = format!("{target} will lose all data written since {source}. Restore?");
         prompt::confirm(&question, args.yes)?;
     }
-    let networks: Vec<_> =
-        args.networks.iter().map(|(from, to)| json!({"from": from, "to": to})).collect();
-    let mut body =
-        json!({"in_place": args.in_place, "networks": networks, "disconnected": args.disconnected});
-    put(&mut body, "name", args.name);
-    put(&mut body, "disk", args.disk);
-    put(&mut body, "pool", args.pool);
-    put(&mut body, "run", (args.start || args.instant).then_some("running"));
-    put(&mut body, "instant", args.instant.then_some(true));
-    put(&mut body, "bandwidth", args.bandwidth.map(|limit| limit.0));
     let path = NOUN.path(&session.project, &args.backup) + "/restore";
-    let response = session.client.call(ApiRequest::post(path, &body)).await?;
+    let response = session.client.call(ApiRequest::post(path, &args.body())).await?;
     if session.is_table() {
         let status: TaskStatus = decode_field(&response.value, "status").unwrap_or_default();
         for line in status.log {
@@ -99,5 +122,45 @@ pub async fn run(session: &Session, args: RestoreArgs) -> Result<()> {
     } else {
         format!("{target} restored from {source}")
     };
-    task::wait_and_report(session, response, &args.wait, &sentence, Some(target_path)).await
+    task::wait_and_report(session, response, &args.wait, &sentence, Some(target_path)).await?;
+    if !args.skip_damaged || args.wait.no_wait {
+        return Ok(());
+    }
+    if is_volume {
+        return note_lost(session, &name).await;
+    }
+    for volume in
+        session.get(&VM, &name).await?.spec.disks.iter().filter_map(|disk| disk.volume.as_ref())
+    {
+        note_lost(session, volume.as_str()).await?;
+    }
+    Ok(())
+}
+
+/// Lists the ranges of a volume that hold zeros in place of damaged data.
+pub(crate) async fn note_lost(session: &Session, volume: &str) -> Result<()> {
+    let lost = session.get(&VOLUME, volume).await?.status.lost;
+    if lost.as_ref().is_some_and(|lost| lost.firmware_state) {
+        output::note("the UEFI variables and the TPM state were damaged, and start empty");
+    }
+    if let Some(lost) = lost.filter(|lost| lost.size.0 > 0) {
+        let (shown, ranges) = (VOLUME.display_name(volume), describe_lost(&lost));
+        output::note(format!(
+            "{shown} has zeros in place of {} of damaged data:\n{ranges}",
+            lost.size
+        ));
+    }
+    Ok(())
+}
+
+/// One line for each lost range.
+pub(crate) fn describe_lost(lost: &LostData) -> String {
+    let describe = |range: &LostRange| {
+        let end = range.offset.0 + range.length.0 - 1;
+        format!("bytes {} to {end} ({})", range.offset.0, range.length)
+    };
+    let listed: u64 = lost.ranges.iter().map(|range| range.length.0).sum();
+    let rest =
+        (listed < lost.size.0).then(|| format!("{} in later ranges", Bytes(lost.size.0 - listed)));
+    lines(lost.ranges.iter().map(describe).chain(rest))
 }

@@ -41,6 +41,9 @@ pub const NOUN: ResourceKind<Volume> = ResourceKind::new(&[
     }),
     Column::new("Image", |volume| text(&volume.spec.image)),
     Column::detail("Cloned from", source),
+    Column::detail("Lost data", |volume| {
+        volume.status.lost.as_ref().map(crate::backup::restore::describe_lost).unwrap_or_default()
+    }),
     Column::AGE,
     Column::detail("Node", |volume| {
         text(&volume.status.location.as_ref().map(|location| &location.node))

@@ -27,8 +27,8 @@ pub struct DeleteArgs {
     #[arg(short, long)]
     pub yes: bool,
 
-    /// Power off and delete a running VM, delete a provider with its users, or forget a backup and
-    /// keep its data; no effect on other kinds
+    /// Power off and delete a running VM, delete a provider with its users, forget a backup and
+    /// keep its data, or delete the only key to such data; no effect on other kinds
     #[arg(long)]
     pub force: bool,
 
@@ -111,6 +111,9 @@ fn describe<K: Kind>(noun: &ResourceKind<K>, name: &str, preview: &DeletePreview
         let verb = if stays.len() == 1 { "is kept" } else { "are kept" };
         let _ = write!(text, "; {} {verb}", stays.join(", "));
     }
+    for warning in &preview.warnings {
+        let _ = write!(text, "\nwarning: {warning}");
+    }
     text
 }
 
@@ -136,7 +139,7 @@ mod tests {
         let preview = DeletePreview {
             goes: vec![object("vm", "web"), object("volume", "web-root")],
             stays: vec![object("volume", "data")],
-            refusal: None,
+            ..DeletePreview::default()
         };
         assert_eq!(
             describe(&noun, "web", &preview),

@@ -13,7 +13,9 @@ use novacron_model::compute::vm::{CloudInit, Run};
 use novacron_model::meta::check_labels;
 use novacron_model::request::{DeletePreview, Draft, DraftMeta};
 use novacron_model::storage::image::ImageState;
-use novacron_model::{Error, Image, Network, Object, Result, ScalingGroup, Template, Vm, key};
+use novacron_model::{
+    Error, Image, KindId, Network, Object, Result, ScalingGroup, Template, Vm, key,
+};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -22,6 +24,7 @@ use super::TEMPLATE_INDEX;
 use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource, display_keys};
 use crate::compute::vm;
 use crate::index::{self, Row, row};
+use crate::reference;
 use crate::storage::storage_placement;
 
 /// How many versions are kept, in addition to those that a group uses.
@@ -137,7 +140,7 @@ pub(super) fn definition(
     })
 }
 
-/// The index rows that keep the image and the networks of a version from being deleted.
+/// The index rows that keep what a version names from being deleted or renamed.
 pub(super) fn dependency_rows(
     state: &Snapshot,
     project: &ProjectRef,
@@ -146,6 +149,8 @@ pub(super) fn dependency_rows(
     let spec = definition(state, project.uid, template)?;
     let mut rows = network_rows(state, project, &spec)?;
     rows.extend(image_of(state, project, &spec)?.map(|image| row(index::IMAGE, &image.meta.uid)));
+    let named = reference::target_uids(state, KindId::Template, project.uid, &json!(spec));
+    rows.extend(named.iter().map(|uid| row(index::VERSION_USES, uid)));
     Ok(rows)
 }
 
@@ -260,7 +265,7 @@ fn unused_images(
     let mut images = object::list::<Image>(state, Some(project.uid));
     images.retain(|image| {
         let users = || state.indexed(index::IMAGE, &image.meta.uid.to_string(), "");
-        source::is_copy_for(image, template.name())
+        source::is_copy_for(image, template)
             && image.meta.deleting.is_none()
             && users().iter().all(|user| user.as_str() == own)
     });

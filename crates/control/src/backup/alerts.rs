@@ -6,7 +6,7 @@ use novacron_model::backup::BackupState;
 use novacron_model::backup::boot_test::BootTestState;
 use novacron_model::backup::dr_plan::DrPlanState;
 use novacron_model::monitoring::alert::Severity;
-use novacron_model::{Backup, BackupPolicy, DrPlan, Seconds, Time};
+use novacron_model::{Backup, BackupPolicy, DrPlan, Seconds, Time, Volume};
 use novacron_store::{Snapshot, object};
 
 use super::series::project;
@@ -31,7 +31,7 @@ pub const OVERDUE: BuiltIn = BuiltIn {
 
 pub const DAMAGED: BuiltIn = BuiltIn {
     name: "backup-damaged",
-    description: "A backup is damaged, or a VM's latest boot test failed.",
+    description: "A backup or archive is damaged or missing, or a VM's latest boot test failed.",
     severity: Severity::Critical,
     pending: Seconds(0),
     check: Check::State(damaged),
@@ -68,7 +68,8 @@ fn overdue(state: &Snapshot, _now: Time) -> Vec<Finding> {
     findings
 }
 
-/// One finding for each VM and repository, about its newest backup with a problem.
+/// One finding for each VM and repository, about its newest backup with a problem, and one for each
+/// damaged archive.
 fn damaged(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let mut backups = object::list::<Backup>(state, None);
     backups.sort_by_key(|backup| std::cmp::Reverse(backup.meta.created));
@@ -80,6 +81,7 @@ fn damaged(state: &Snapshot, _now: Time) -> Vec<Finding> {
         let latest_test = backup.status.boot_test.as_ref().filter(|_| tested.insert(subject));
         let problem = match latest_test {
             _ if backup.status.state == BackupState::Damaged => "is damaged",
+            _ if backup.status.state == BackupState::Missing => "is missing",
             Some(test) if test.state == BootTestState::Failed => "failed its boot test",
             _ => continue,
         };
@@ -87,6 +89,15 @@ fn damaged(state: &Snapshot, _now: Time) -> Vec<Finding> {
             let summary = format!("backup \"{}\" of VM \"{}\" {problem}", backup.name(), spec.vm);
             let finding = Finding::new(summary).label("vm", &spec.vm);
             findings.push(finding.label("repository", &spec.repository).in_project(owner));
+        }
+    }
+    for volume in object::list::<Volume>(state, None) {
+        let status = &volume.status;
+        if let Some(archive) = status.archive.as_ref().filter(|_| status.has_damaged_archive()) {
+            let name = volume.name();
+            let finding = Finding::new(format!("the archive of volume \"{name}\" is damaged"));
+            let finding = finding.label("volume", name).label("repository", &archive.repository);
+            findings.push(finding.in_project(project(&volume.meta)));
         }
     }
     findings

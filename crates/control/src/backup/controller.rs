@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use novacron_model::backup::BackupState;
+use novacron_model::backup::{BackupState, order};
 use novacron_model::cluster::node::NodeState;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::task::TaskState;
@@ -16,12 +16,11 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use crate::admission::{
-    Admitted, DeleteOptions, ProjectRef, Request, Resource, require_unchanged_record,
+    self, Admitted, DeleteOptions, ProjectRef, Request, Resource, require_unchanged_record,
 };
 use crate::compute::vm;
 use crate::events::{self, EventDraft};
 use crate::index::{self, Row, row};
-use crate::tenancy::quota;
 
 /// One reconciliation of an object. It submits at most one request, because each request is
 /// admitted on the snapshot and cannot see another.
@@ -77,8 +76,9 @@ impl<'a> Controller<'a> {
         let mut request =
             Request::for_controller(self.actor, self.state, now, &self.project, &mut fresh_uid);
         let (txn, result) = admit(&mut request)?;
-        // A plan that exceeds a quota is postponed as a whole, which would hide the failure.
-        quota::charge(self.state, &mut txn.clone(), now)?;
+        // A plan that exceeds a quota or breaks a reference is postponed as a whole, which would
+        // hide the failure.
+        admission::finalize(self.state, &mut txn.clone(), now)?;
         Ok((txn, result))
     }
 
@@ -212,6 +212,17 @@ pub(super) fn with_task(admitted: Admitted) -> Result<(Txn, Uuid)> {
 pub(super) fn usable_since(backup: &Object<Backup>) -> Option<Time> {
     let data = backup.status.data.as_ref();
     data.filter(|_| backup.status.state == BackupState::Ready).map(|data| data.taken)
+}
+
+/// The usable backup that was taken last.
+pub(super) fn newest_usable<'a>(
+    backups: &[&'a Object<Backup>],
+    now: Time,
+) -> Option<&'a Object<Backup>> {
+    let mut usable = backups.iter().copied().filter(|backup| usable_since(backup).is_some());
+    let all = usable.clone().filter_map(|backup| backup.status.data.as_ref());
+    let id = order::newest(all, now)?.id;
+    usable.find(|backup| backup.status.stored_id() == Some(id))
 }
 
 fn next_uid(seed: &mut (u64, u64), now: Time) -> Uuid {

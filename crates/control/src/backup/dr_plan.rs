@@ -177,11 +177,12 @@ fn kept_entry(plan: &Object<DrPlan>, existing: &Object<Vm>) -> Result<DrRunVm> {
     let entry = earlier.find(|entry| entry.uid == Some(existing.meta.uid));
     let entry = entry.filter(|_| existing.meta.deleting.is_none()).ok_or_else(|| {
         Error::conflict(format!("VM \"{}\" exists already in this project", existing.name()))
-            .hint("a failover never replaces a VM; delete or rename it first")
+            .hint("a failover never replaces a VM; rename it first")
     })?;
     let is_broken = entry.error.is_some() && existing.status.state != VmState::Running;
-    let error =
-        is_broken.then(|| "it failed in the earlier failover; start or delete it".to_owned());
+    let error = is_broken.then(|| {
+        "it failed in the earlier failover; start it, or rename it and fail over again".to_owned()
+    });
     let state = if is_broken { DrVmState::Failed } else { DrVmState::Kept };
     Ok(DrRunVm { state, task: None, up_after_ms: None, error, ..entry.clone() })
 }

@@ -1,6 +1,5 @@
 //! Backup jobs: admission, and applying their results to the project's backups.
 
-use novacron_model::backup::BackupVerification;
 use novacron_model::backup::job::{
     BackupJobResult, BackupJobSpec, BackupJobStatus, BackupOperation,
 };
@@ -10,19 +9,19 @@ use novacron_model::task::{Action, TaskState};
 use novacron_model::{
     Backup, BackupJob, BackupKey, Error, Name, Object, Result, Seconds, Task, Time, Volume, key,
 };
+use novacron_store::version::BACKUP_INTEGRITY;
 use novacron_store::{Snapshot, Txn, object};
 
 use super::key::KEYS_MAX;
-use super::{assign, check_bandwidth, find_by_id, guarded_txn, repository, scan, unassign};
-use crate::admission::{Admitted, ProjectRef, Request, Resource, require_unchanged};
-use crate::index::{self, row};
+use super::{assign, check_bandwidth, find_by_id, repository, scan, unassign, verification};
+use crate::admission::{Admitted, ProjectRef, Request, Resource};
+use crate::cluster::member::version;
+use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::task::{Verdict, goal};
 use crate::{reference, task};
 
 const KEEP_FINISHED: Seconds = Seconds(24 * 3600);
-/// The most backups whose verification one transaction records.
-const BATCH: usize = 200;
 /// The most damaged backups that an error message names.
 const NAMED_MAX: usize = 20;
 
@@ -31,12 +30,20 @@ impl Resource for BackupJob {
         let (state, project, mut spec) = (request.state, request.project_ref()?, draft.spec);
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        if spec.operation == BackupOperation::Repair {
+            version::require(state, BACKUP_INTEGRITY, "repairing backups")?;
+        }
+        if spec.allow_empty {
+            version::require(state, BACKUP_INTEGRITY, "spec.allow_empty")?;
+        }
         check_options(&spec)?;
         repository::resolve(state, &mut txn, &spec.repository, "spec.repository")?;
         if let Some(from) = &spec.from {
             repository::resolve(state, &mut txn, from, "spec.from")?;
         }
-        resolve_keys(state, &mut txn, &project, &mut spec)?;
+        let mut rows = resolve_keys(state, &mut txn, &project, &mut spec)?;
+        let repositories = [&spec.repository].into_iter().chain(&spec.from);
+        rows.extend(repositories.map(|name| row(index::REPOSITORY, name)));
         let node = repository::maintenance_node(state, &spec.repository)
             .ok_or_else(|| Error::unavailable("no node is ready to run the job"))?;
         let action = match spec.operation {
@@ -44,37 +51,35 @@ impl Resource for BackupJob {
             BackupOperation::Prune => Action::Prune,
             BackupOperation::Scan => Action::Scan,
             BackupOperation::Sync => Action::Sync,
+            BackupOperation::Repair => Action::Repair,
         };
         let job = Object::<Self> { meta, spec, status: BackupJobStatus::default() };
         request.put_new(&mut txn, &job, Vec::new())?;
         let job_key = key::object::<Self>(Some(project.uid), job.name());
-        assign(
-            &mut txn,
-            state,
-            &job_key,
-            &node,
-            vec![row(index::REPOSITORY, &job.spec.repository)],
-        )?;
+        assign(&mut txn, state, &job_key, &node, rows)?;
         let task = task::start(request, &mut txn, action, &job, 0)?;
         Ok(Admitted::task(txn, task))
     }
 }
 
 fn check_options(spec: &BackupJobSpec) -> Result<()> {
-    let is_sync = spec.operation == BackupOperation::Sync;
-    if is_sync && spec.from.as_ref().is_none_or(|from| *from == spec.repository) {
-        return Err(Error::invalid("spec.from", "a sync needs another repository to copy from"));
+    use BackupOperation::{Prune, Repair, Sync, Verify};
+    let has_source = spec.from.as_ref().is_some_and(|from| *from != spec.repository);
+    if matches!(spec.operation, Sync | Repair) && !has_source {
+        let message = "a sync or repair needs another repository to copy from";
+        return Err(Error::invalid("spec.from", message));
     }
     check_labels(&spec.selector).map_err(|error| error.at("spec.selector"))?;
-    let options = [
-        ("backup", spec.backup.is_some(), BackupOperation::Verify),
-        ("bandwidth", spec.bandwidth.is_some() && !is_sync, BackupOperation::Verify),
-        ("from", spec.from.is_some(), BackupOperation::Sync),
-        ("selector", !spec.selector.is_empty(), BackupOperation::Sync),
-        ("grace", spec.grace.is_some(), BackupOperation::Prune),
+    let options: [(&str, bool, &[BackupOperation]); 6] = [
+        ("backup", spec.backup.is_some(), &[Verify, Repair]),
+        ("bandwidth", spec.bandwidth.is_some(), &[Verify, Sync, Repair]),
+        ("from", spec.from.is_some(), &[Sync, Repair]),
+        ("selector", !spec.selector.is_empty(), &[Sync]),
+        ("grace", spec.grace.is_some(), &[Prune]),
+        ("allow_empty", spec.allow_empty, &[Prune]),
     ];
-    for (field, is_given, operation) in options {
-        if is_given && operation != spec.operation {
+    for (field, is_given, operations) in options {
+        if is_given && !operations.contains(&spec.operation) {
             let message = format!("this operation does not take spec.{field}");
             return Err(Error::invalid(format!("spec.{field}"), message));
         }
@@ -85,16 +90,17 @@ fn check_options(spec: &BackupJobSpec) -> Result<()> {
     check_bandwidth(spec.bandwidth)
 }
 
+/// Returns the index rows that keep the keys from being deleted while the job runs.
 fn resolve_keys(
     state: &Snapshot,
     txn: &mut Txn,
     project: &ProjectRef,
     spec: &mut BackupJobSpec,
-) -> Result<()> {
+) -> Result<Vec<Row>> {
     let scope = Some(project.uid);
     if let Some(name) = &spec.backup {
         let backup = reference::find::<Backup>(state, txn, scope, name.as_str(), "spec.backup")?;
-        if backup.spec.repository != spec.repository || backup.status.data.is_none() {
+        if backup.spec.repository != spec.repository || backup.status.stored_id().is_none() {
             let message =
                 format!("backup \"{name}\" is not complete in repository \"{}\"", spec.repository);
             return Err(Error::conflict(message).at("spec.backup"));
@@ -111,12 +117,12 @@ fn resolve_keys(
     }
     spec.keys.sort();
     spec.keys.dedup();
-    for name in &spec.keys {
-        if object::get::<BackupKey>(state, scope, name.as_str())?.is_none() {
-            return Err(Error::not_found("backup-key", name.as_str()).at("spec.keys"));
-        }
-    }
-    Ok(())
+    let key_row = |name: &Name| {
+        let missing = || Error::not_found("backup-key", name.as_str()).at("spec.keys");
+        let key = object::get::<BackupKey>(state, scope, name.as_str())?.ok_or_else(missing)?;
+        Ok(row(index::BACKUP_KEY, &key.meta.uid))
+    };
+    spec.keys.iter().map(key_row).collect()
 }
 
 pub(crate) fn plan(state: &Snapshot, job_key: &str, now: Time) -> Result<Plan> {
@@ -140,48 +146,11 @@ pub(crate) fn plan(state: &Snapshot, job_key: &str, now: Time) -> Result<Plan> {
             if let Some(txn) = super::listing::apply(state, job_key, &project, &job, result)? {
                 return Ok(Plan::commit(txn));
             }
-            let txn = record_verification(state, job_key, &project, &job, result)?;
+            let txn = verification::record(state, job_key, &project, &job, result)?;
             Ok(Plan::commit(txn.unwrap_or_else(|| unassign(state, job_key))))
         }
         (Some(result), None) => Ok(Plan::wake(result.finished.plus(KEEP_FINISHED))),
     }
-}
-
-/// Records a verification in a batch of the backups that it covered; `None` when all have it.
-fn record_verification(
-    state: &Snapshot,
-    job_key: &str,
-    project: &ProjectRef,
-    job: &Object<BackupJob>,
-    result: &BackupJobResult,
-) -> Result<Option<Txn>> {
-    if job.spec.operation != BackupOperation::Verify || result.error.is_some() {
-        return Ok(None);
-    }
-    let outcome = |backup: &Object<Backup>| {
-        let data = backup.status.data.as_ref()?;
-        let intact = !result.damaged_backups.contains(&data.id);
-        let is_covered = match &job.spec.backup {
-            Some(name) => name.as_str() == backup.name(),
-            // A backup that was still running when the job began may not have been read.
-            None => {
-                job.spec.keys.contains(&backup.spec.key)
-                    && job.meta.created.since(data.taken) > data.duration_ms
-            }
-        };
-        let is_newer = backup.status.verification.is_none_or(|old| old.time < result.finished);
-        (backup.spec.repository == job.spec.repository && is_newer && (is_covered || !intact))
-            .then_some(BackupVerification { time: result.finished, intact })
-    };
-    let backups = object::list::<Backup>(state, Some(project.uid));
-    let outcomes = backups.iter().filter_map(|backup| Some((backup, outcome(backup)?)));
-    let mut txn = guarded_txn(state, job_key);
-    for (backup, verification) in outcomes.take(BATCH) {
-        require_unchanged(&mut txn, Some(project.uid), backup);
-        let backup_key = key::object::<Backup>(Some(project.uid), backup.name());
-        object::put_section(&mut txn, state, &backup_key, "verification", &verification, vec![])?;
-    }
-    Ok((!txn.puts.is_empty()).then_some(txn))
 }
 
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
@@ -223,10 +192,11 @@ fn damage_error(
         names.push(format!("and {} more", count - NAMED_MAX));
     }
     let names = names.join(", ");
-    let hint = if result.damaged_backups.iter().any(|id| archived(id).is_some()) {
-        "an archive is its volume's only copy; recover the repository's files before a prune"
+    let hint = if job.spec.from.is_some() {
+        "the other repository has no intact copy; restore or recall the rest with --skip-damaged"
     } else {
-        "back up their VMs again, and check the repository's storage"
+        "repair them from a replica (see `novacron backup repair --help`), or restore or recall \
+         the rest with --skip-damaged"
     };
     Error::conflict(format!("repository \"{repository}\" has damaged backups: {names}")).hint(hint)
 }

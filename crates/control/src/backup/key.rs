@@ -1,9 +1,10 @@
 //! Admission of backup keys. The API generates or parses the key and computes its fingerprint.
 
 use novacron_model::backup::key::BackupKeyStatus;
-use novacron_model::request::Draft;
-use novacron_model::{BackupKey, Error, Object, Result, key};
-use novacron_store::{Precondition, Txn, object};
+use novacron_model::request::{DeletePreview, Draft};
+use novacron_model::{BackupKey, Error, Name, Object, Result, Time, key};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
 
 use crate::admission::{
     Admitted, DeleteOptions, Request, Resource, display_keys, require_unchanged,
@@ -35,19 +36,66 @@ impl Resource for BackupKey {
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
-        _options: DeleteOptions,
+        options: DeleteOptions,
     ) -> Result<Admitted> {
         let (name, value) = row(index::BACKUP_KEY, &old.meta.uid);
         let backups = request.state.indexed(&name, &value, "");
         if !backups.is_empty() {
             let message =
                 format!("backup key \"{}\" encrypts {}", old.name(), display_keys(&backups));
-            return Err(Error::conflict(message).hint("delete its backups first"));
+            let hint = "a key must stay for as long as its backups and archives are needed";
+            return Err(Error::conflict(message).hint(hint));
+        }
+        if !options.force {
+            check_not_only_copy(old)?;
         }
         let mut txn = Txn::new().require(Precondition::NoIndex(name, value));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }
+
+    fn preview_delete(_state: &Snapshot, key: &Object<Self>) -> DeletePreview {
+        let warnings = deletion_warning(key).into_iter().collect();
+        DeletePreview { warnings, ..DeletePreview::default() }
+    }
+}
+
+/// Refuses the deletion of a key without which data that was kept on purpose cannot be read.
+pub(crate) fn check_not_only_copy(key: &Object<BackupKey>) -> Result<()> {
+    if key.status.exported.is_some() || key.status.data_kept_at.is_none() {
+        return Ok(());
+    }
+    let name = key.name();
+    let project = key.meta.project.as_ref().map_or("", |project| project.as_str());
+    let message = format!(
+        "backup key \"{name}\" was never exported, and a repository still holds data that only it \
+         can decrypt"
+    );
+    Err(Error::conflict(message).hint(format!(
+        "save the output of `novacron backup key export {name} --project {project}` first"
+    )))
+}
+
+pub(crate) fn deletion_warning(key: &Object<BackupKey>) -> Option<String> {
+    key.status.exported.is_none().then(|| {
+        let name = key.name();
+        format!("backup key \"{name}\" was never exported; nothing else can decrypt its data")
+    })
+}
+
+/// Records that data under the key stays in a repository, although the project no longer lists it.
+pub(crate) fn mark_data_kept(
+    state: &Snapshot,
+    txn: &mut Txn,
+    scope: Option<Uuid>,
+    name: &Name,
+    now: Time,
+) -> Result<()> {
+    let object_key = key::object::<BackupKey>(scope, name.as_str());
+    if !super::has_integrity_records(state) || state.get(&object_key).is_none() {
+        return Ok(());
+    }
+    object::put_section(txn, state, &object_key, "data_kept_at", &now, Vec::new())
 }
 
 /// Records that a copy of the key exists outside the cluster.

@@ -3,21 +3,24 @@
 use std::collections::BTreeSet;
 
 use novacron_model::backup::job::{BackupJobResult, BackupOperation, LISTED};
+use novacron_model::backup::{BackupData, MISSING_AT, UNREADABLE_ID};
 use novacron_model::storage::archive::ARCHIVE;
-use novacron_model::{Backup, BackupJob, Object, Result, Volume, key};
+use novacron_model::{Backup, BackupJob, DrPlan, Name, Object, Result, Time, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, Txn, object};
 use uuid::Uuid;
 
-use super::guarded_txn;
-use crate::admission::{ProjectRef, require_unchanged_record};
+use super::{guarded_txn, has_integrity_records, pin};
+use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record};
 use crate::storage::volume_copy;
 
-/// The most backups that one transaction forgets.
+/// The most backups that one transaction changes.
 const BATCH: usize = 200;
 
-/// Forgets the missing backups that a scan had added: the cluster that made them may delete them.
-/// To a scrub, a missing backup or archive of this cluster is damaged. Returns `None` without a
-/// listing.
+/// Marks the backups that the repository did not list: as damaged after a scrub, and as missing
+/// after a scan. Returns `None` without a listing.
+///
+/// Where a DR plan receives another cluster's backups, they are forgotten instead, because that
+/// cluster expires them. That needs a listing that shows some other backup of their key.
 pub(super) fn apply(
     state: &Snapshot,
     job_key: &str,
@@ -29,32 +32,47 @@ pub(super) fn apply(
         return Ok(None);
     };
     let (mut txn, scope) = (guarded_txn(state, job_key), Some(project.uid));
-    let (mut result, mut forgotten) = (result.clone(), 0);
-    for backup in object::list::<Backup>(state, scope) {
-        let Some(data) = &backup.status.data else { continue };
-        let section = key::section(&key::object::<Backup>(scope, backup.name()), "data");
-        let is_missing = backup.spec.repository == job.spec.repository
-            && job.spec.keys.contains(&backup.spec.key)
-            && backup.meta.deleting.is_none()
-            && state.get(&section).is_some_and(|record| record.revision < job.meta.revision)
-            && !listed.contains(&data.id);
-        if !is_missing {
+    let (present, absent): (Vec<_>, Vec<_>) =
+        backups_before(state, project, job).into_iter().partition(|(id, _)| listed.contains(id));
+    let listed_keys: BTreeSet<&Name> = present.iter().map(|(_, backup)| &backup.spec.key).collect();
+    let is_scrub = matches!(job.spec.operation, BackupOperation::Verify | BackupOperation::Repair);
+    let marks_missing = !is_scrub && has_integrity_records(state);
+    let mut unlisted = archives_before(state, project, job);
+    unlisted.retain(|id| !listed.contains(id));
+    let mut changes = 0;
+    let is_foreign = foreign_backups(state, project, &job.spec.repository);
+    for (id, backup) in &absent {
+        let is_forgotten = is_foreign(backup)
+            && !pin::is_pinned(backup)
+            && listed_keys.contains(&backup.spec.key)
+            && volume_copy::require_no_copies(state, &mut txn, backup).is_ok();
+        if is_forgotten {
+            object::remove(&mut txn, state, scope, backup);
+            changes += 1;
+            if changes == BATCH {
+                return Ok(Some(txn));
+            }
             continue;
         }
-        if backup.status.source.is_some() {
-            let is_scrub = job.spec.operation == BackupOperation::Verify;
-            result.damaged_backups.extend(is_scrub.then_some(data.id));
-        } else if volume_copy::require_no_copies(state, &mut txn, &backup).is_ok() {
-            object::remove(&mut txn, state, scope, &backup);
-            forgotten += 1;
-        }
-        if forgotten == BATCH {
-            return Ok(Some(txn));
-        }
+        unlisted.push(*id);
     }
-    if job.spec.operation == BackupOperation::Verify {
-        let expected = archives_before(state, project, job);
-        result.damaged_backups.extend(expected.into_iter().filter(|id| !listed.contains(id)));
+    let returned = present.iter().filter(|(_, backup)| backup.status.missing_at.is_some());
+    let vanished = absent.iter().filter(|(id, backup)| {
+        marks_missing && backup.status.missing_at.is_none() && unlisted.contains(id)
+    });
+    for (_, backup) in returned.chain(vanished).take(BATCH - changes) {
+        toggle_missing(state, &mut txn, project, backup, result.finished)?;
+        changes += 1;
+    }
+    if changes == BATCH {
+        return Ok(Some(txn));
+    }
+    let mut result = result.clone();
+    if is_scrub {
+        unlisted.retain(|id| !result.damaged_backups.contains(id));
+        result.damaged_backups.extend(unlisted);
+    } else if marks_missing {
+        result.missing_backups = unlisted;
     }
     let section = key::section(job_key, LISTED);
     require_unchanged_record(&mut txn, state, &section);
@@ -62,14 +80,69 @@ pub(super) fn apply(
     Ok(Some(txn.delete(Key::from(section))))
 }
 
+/// Tells the backups that another cluster manages. Before cluster version 5 no backup can be marked
+/// as missing, so all that a scan has added count.
+fn foreign_backups(
+    state: &Snapshot,
+    project: &ProjectRef,
+    repository: &Name,
+) -> impl Fn(&Object<Backup>) -> bool + use<> {
+    let (scope, has_records) = (Some(project.uid), has_integrity_records(state));
+    let plans = object::list::<DrPlan>(state, scope);
+    let has_plan = plans.iter().any(|plan| plan.spec.repository == *repository);
+    let backups = object::list::<Backup>(state, scope);
+    let backed_up = backups.iter().filter_map(|backup| Some(backup.status.source.as_ref()?.vm_uid));
+    let vms = object::list::<Vm>(state, scope);
+    let own_vms: BTreeSet<Uuid> = vms.iter().map(|vm| vm.meta.uid).chain(backed_up).collect();
+    move |backup| {
+        let data = backup.status.data.as_ref();
+        let is_received = |data: &BackupData| !data.is_archive && !own_vms.contains(&data.vm_uid);
+        backup.status.source.is_none() && (!has_records || has_plan && data.is_none_or(is_received))
+    }
+}
+
+fn toggle_missing(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    backup: &Object<Backup>,
+    time: Time,
+) -> Result<()> {
+    require_unchanged(txn, Some(project.uid), backup);
+    let backup_key = key::object::<Backup>(Some(project.uid), backup.name());
+    if backup.status.missing_at.is_none() {
+        return object::put_section(txn, state, &backup_key, MISSING_AT, &time, Vec::new());
+    }
+    txn.deletes.push(Key::from(key::section(&backup_key, MISSING_AT)));
+    Ok(())
+}
+
+/// The backups, with their ids, that the job's repository and keys have held since before the job.
+fn backups_before(
+    state: &Snapshot,
+    project: &ProjectRef,
+    job: &Object<BackupJob>,
+) -> Vec<(Uuid, Object<Backup>)> {
+    let scope = Some(project.uid);
+    let with_id = |backup: Object<Backup>| {
+        let section = if backup.status.data.is_some() { "data" } else { UNREADABLE_ID };
+        let section = key::section(&key::object::<Backup>(scope, backup.name()), section);
+        let is_expected = backup.spec.repository == job.spec.repository
+            && job.spec.keys.contains(&backup.spec.key)
+            && backup.meta.deleting.is_none()
+            && state.get(&section)?.revision < job.meta.revision;
+        Some((backup.status.stored_id().filter(|_| is_expected)?, backup))
+    };
+    object::list::<Backup>(state, scope).into_iter().filter_map(with_id).collect()
+}
+
 /// The IDs of the archives that the job's repository and keys have held since before the job.
 fn archives_before(state: &Snapshot, project: &ProjectRef, job: &Object<BackupJob>) -> Vec<Uuid> {
     let scope = Some(project.uid);
     let id_of = |volume: Object<Volume>| {
-        let archive = volume.status.archive.as_ref()?;
+        let archive = volume.status.needed_archive()?;
         let section = key::section(&key::object::<Volume>(scope, volume.name()), ARCHIVE);
-        let is_expected = volume.status.is_archived()
-            && volume.meta.deleting.is_none()
+        let is_expected = volume.meta.deleting.is_none()
             && archive.repository == job.spec.repository
             && job.spec.keys.contains(&archive.key)
             && state.get(&section)?.revision < job.meta.revision;

@@ -8,9 +8,11 @@ mod expiry;
 mod run;
 mod vm_backups;
 
+use std::collections::BTreeMap;
+
 use novacron_model::backup::policy::{
     BackupPolicySpec, BackupPolicyStatus, CoveredVm, LABEL, PolicyCoverage, PolicyMaintenance,
-    PolicyRun, PolicyRunVm, PolicyVmState,
+    PolicyRun, PolicyRunVm, PolicyStep, PolicyVmState, PrunePreview, UID_LABEL,
 };
 use novacron_model::meta::check_labels;
 use novacron_model::request::Draft;
@@ -19,21 +21,23 @@ use novacron_model::{
     Backup, BackupKey, BackupPolicy, Bytes, Error, Object, Repository, Result, Seconds, Task, Time,
     key,
 };
+use novacron_store::version::BACKUP_INTEGRITY;
 use novacron_store::{Snapshot, Txn, object};
 
 use super::controller::{Controller, check_count};
-use super::{boot_test, check_bandwidth};
+use super::{boot_test, check_bandwidth, check_excluded_disks};
 use crate::admission::{
     Admitted, ProjectRef, Request, Resource, immutable_field, require_unchanged,
     require_unchanged_record,
 };
+use crate::cluster::member::version;
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::task::Verdict;
 use crate::{reference, task};
 
 const COVERAGE: &str = "coverage";
-const RUN: &str = "run";
+pub(crate) const RUN: &str = "run";
 const PARALLEL_MAX: u32 = 32;
 const QUOTA_MIN: Bytes = Bytes::mib(1);
 /// How often a policy checks for changes of labels and backups, which do not wake it.
@@ -100,6 +104,7 @@ fn resolve_spec(
     spec: &mut BackupPolicySpec,
 ) -> Result<Vec<Row>> {
     check_spec(spec)?;
+    check_excluded_disks(request.state, &spec.exclude_disks)?;
     let (state, scope) = (request.state, Some(request.project_ref()?.uid));
     let mut rows = Vec::new();
     let replica = spec.replicate_to.as_ref().map(|name| (name, "spec.replicate_to"));
@@ -114,24 +119,58 @@ fn resolve_spec(
 
 /// Starts a run now, even if the policy is paused. The schedule is unaffected.
 pub fn run_now(request: &mut Request<'_>, policy: &Object<BackupPolicy>) -> Result<Admitted> {
+    let vms = PolicyPass::new(request.state, policy, request.now)?.covered_vms()?;
+    if vms.is_empty() {
+        let message = format!("backup policy \"{}\" selects no VM with disks", policy.name());
+        return Err(Error::conflict(message).hint("check the labels of the policy and of the VMs"));
+    }
+    start_run(request, policy, new_run(&vms, request.now))
+}
+
+/// Starts a run that only expires and prunes.
+pub fn prune_now(request: &mut Request<'_>, policy: &Object<BackupPolicy>) -> Result<Admitted> {
+    version::require(request.state, BACKUP_INTEGRITY, "pruning a policy without a run")?;
+    let run = PolicyRun { step: PolicyStep::Expire, prune_only: true, ..new_run(&[], request.now) };
+    start_run(request, policy, run)
+}
+
+/// What [`prune_now`] would keep and delete.
+pub fn preview_prune(
+    state: &Snapshot,
+    policy: &Object<BackupPolicy>,
+    now: Time,
+) -> Result<PrunePreview> {
+    Ok(PrunePreview { backups: PolicyPass::new(state, policy, now)?.preview_retention()? })
+}
+
+fn start_run(
+    request: &mut Request<'_>,
+    policy: &Object<BackupPolicy>,
+    run: PolicyRun,
+) -> Result<Admitted> {
     let (state, scope, name) = (request.state, Some(request.project_ref()?.uid), policy.name());
     if policy.status.run.is_some() {
         return Err(Error::conflict(format!("backup policy \"{name}\" is running"))
             .hint(format!("follow it with `novacron backup policy show {name}`")));
     }
-    let vms = PolicyPass::new(state, policy, request.now)?.covered_vms()?;
-    if vms.is_empty() {
-        return Err(Error::conflict(format!("backup policy \"{name}\" selects no VM with disks"))
-            .hint("check the labels of the policy and of the VMs"));
-    }
     let (mut txn, policy_key) = (Txn::new(), key::object::<BackupPolicy>(scope, name));
     require_unchanged(&mut txn, scope, policy);
     require_unchanged_record(&mut txn, state, &key::section(&policy_key, RUN));
     let task = task::start(request, &mut txn, Action::Run, policy, 0)?;
-    let run = PolicyRun { task: Some(task), ..new_run(&vms, request.now) };
+    let run = PolicyRun { task: Some(task), ..run };
     let rows = vec![row(index::WAITS_ON, &key::object::<Task>(scope, &task.to_string()))];
     object::put_section(&mut txn, state, &policy_key, RUN, &run, rows)?;
     Ok(Admitted::task(txn, task))
+}
+
+/// Whether a backup with the policy's name in its label is not from an earlier policy of that name.
+/// Releases up to 0.2.0 did not record the UID.
+fn is_made_by(policy: &Object<BackupPolicy>, backup: &Object<Backup>) -> bool {
+    backup.meta.project == policy.meta.project
+        && match backup.meta.labels.get(UID_LABEL) {
+            Some(uid) => *uid == policy.meta.uid.to_string(),
+            None => backup.meta.created >= policy.meta.created,
+        }
 }
 
 /// The VMs with the oldest backups go first.
@@ -155,7 +194,7 @@ fn new_run(covered: &[CoveredVm], now: Time) -> PolicyRun {
 struct PolicyPass<'a> {
     controller: Controller<'a>,
     policy: &'a Object<BackupPolicy>,
-    /// The backups with the policy's label.
+    /// The policy's backups and their replicas.
     backups: Vec<Object<Backup>>,
     coverage: PolicyCoverage,
     maintenance: PolicyMaintenance,
@@ -166,7 +205,7 @@ struct PolicyPass<'a> {
 impl<'a> PolicyPass<'a> {
     fn new(state: &'a Snapshot, policy: &'a Object<BackupPolicy>, now: Time) -> Result<Self> {
         let mut backups = object::indexed::<Backup>(state, &key::label_index(LABEL), policy.name());
-        backups.retain(|backup| backup.meta.project == policy.meta.project);
+        backups.retain(|backup| is_made_by(policy, backup));
         Ok(Self {
             controller: Controller::new(state, policy, now)?,
             policy,
@@ -175,6 +214,14 @@ impl<'a> PolicyPass<'a> {
             maintenance: policy.status.maintenance,
             wake: now.plus(POLL_INTERVAL),
         })
+    }
+
+    /// The labels of the policy's backups.
+    fn labels(&self) -> BTreeMap<String, String> {
+        BTreeMap::from([
+            (LABEL.to_owned(), self.policy.name().to_owned()),
+            (UID_LABEL.to_owned(), self.policy.meta.uid.to_string()),
+        ])
     }
 
     fn wake_at(&mut self, time: Time) {
@@ -204,7 +251,8 @@ pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
     }
     let PolicyPass { mut controller, coverage, maintenance, wake, .. } = pass;
     if let Some(finished) = run.take_if(|run| run.finished.is_some()) {
-        controller.store("last_run", Some(&finished), Vec::new())?;
+        let section = if finished.prune_only { "last_prune" } else { "last_run" };
+        controller.store(section, Some(&finished), Vec::new())?;
     }
     let tasks = run.iter().flat_map(|run| {
         run.vms.iter().filter_map(|vm| vm.task).chain(run.task).chain(run.step_task)
@@ -219,13 +267,15 @@ pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
     let name = &task.spec.target.name;
     let status = object::get::<BackupPolicy>(state, Some(project.uid), name)?.map(|it| it.status);
-    let BackupPolicyStatus { run, last_run, .. } = status.unwrap_or_default();
+    let exists = status.is_some();
+    let BackupPolicyStatus { run, last_run, last_prune, .. } = status.unwrap_or_default();
     let is_own = |run: &PolicyRun| run.task == Some(task.meta.uid);
-    Ok(match last_run.filter(is_own).map(|run| run.errors) {
+    Ok(match last_run.into_iter().chain(last_prune).find(is_own).map(|run| run.errors) {
         _ if run.as_ref().is_some_and(is_own) => Verdict::Wait,
         _ if task.spec.cancel => Verdict::Cancelled(None),
         Some(errors) if errors.is_empty() => Verdict::Done,
         Some(errors) => Verdict::Failed(Error::unavailable(errors.join("; "))),
+        None if exists => Verdict::Failed(Error::conflict("the run was interrupted")),
         None => Verdict::Failed(Error::conflict(format!("backup policy \"{name}\" was deleted"))),
     })
 }

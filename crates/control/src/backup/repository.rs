@@ -1,23 +1,27 @@
 //! Repositories: admission, their initialization by one node, and the choice of the node that
 //! maintains them.
 
+use novacron_model::backup::order::is_future;
 use novacron_model::backup::repository::{
-    CHECK_INTERVAL, RepositorySpec, RepositoryState, RepositoryStatus, S3Url,
+    CHECK_INTERVAL, RepositorySpec, RepositoryState, RepositoryStatus, S3Bucket,
 };
 use novacron_model::cluster::node::NodeState;
 use novacron_model::request::Draft;
 use novacron_model::storage::volume::Location;
-use novacron_model::{Error, Name, Node, Object, Repository, Result, Seconds, Time};
-use novacron_store::{Precondition, Snapshot, Txn, object, version};
+use novacron_model::{Error, Name, Node, Object, Repository, Result, Seconds, Secret, Time, key};
+use novacron_store::{Precondition, Put, Snapshot, Txn, object, version};
+use serde_json::Value;
 
 use super::{assign, guarded_txn, unassign};
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, immutable_field};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged_record};
+use crate::cluster::member;
 use crate::index::{self, row};
 use crate::plan::Plan;
 use crate::reference;
-use crate::storage::storage_placement;
+use crate::storage::storage_placement::{self, LOCATION};
 
 const PATH_BYTES_MAX: usize = 1024;
+const CA_BYTES_MAX: usize = 64 << 10;
 /// How often work that no node can take is reconsidered.
 const NO_NODE_RETRY: Seconds = Seconds(5);
 
@@ -27,7 +31,7 @@ impl Resource for Repository {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let mut spec = draft.spec;
         check_spec(request, &mut spec, None)?;
-        check_location_unused(request.state, &spec)?;
+        check_location_unused(request.state, &spec, &meta.name)?;
         let repository = Object::<Self> { meta, spec, status: RepositoryStatus::default() };
         request.put_new(&mut txn, &repository, Vec::new())?;
         Ok(Admitted::done(txn))
@@ -38,12 +42,8 @@ impl Resource for Repository {
         old: &Object<Self>,
         mut new: Object<Self>,
     ) -> Result<Admitted> {
-        let url = |spec: &RepositorySpec| spec.s3.as_ref().map(|s3| s3.url.clone());
-        if old.spec.path != new.spec.path {
-            return Err(immutable_field("spec.path").hint("create another repository"));
-        }
-        if url(&old.spec) != url(&new.spec) {
-            return Err(immutable_field("spec.s3.url").hint("create another repository"));
+        if location(&old.spec) != location(&new.spec) {
+            check_new_location(request.state, old, &new.spec)?;
         }
         check_spec(request, &mut new.spec, Some(&old.spec))?;
         let mut txn = Txn::new();
@@ -62,13 +62,61 @@ impl Resource for Repository {
         if users > 0 {
             let kinds = "backups, archived volumes, jobs, policies or DR plans";
             let message = format!("repository \"{value}\" is used by {users} {kinds}");
-            return Err(Error::conflict(message)
-                .hint("delete its backups first; with --force, that keeps their data"));
+            return Err(Error::conflict(message).hint(
+                "recall its archived volumes, and delete its backups with --force, which keeps \
+                 their data",
+            ));
         }
         let mut txn = Txn::new().require(Precondition::NoIndex(name, value));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }
+
+    fn complete(state: &Snapshot, repository: &mut Object<Self>) {
+        if let Some(error) = duplicate_error(state, repository) {
+            repository.status.state = RepositoryState::Failed;
+            repository.status.reason = Some(error.with_hint());
+        }
+    }
+}
+
+fn location(spec: &RepositorySpec) -> Option<&String> {
+    spec.path.as_ref().or(spec.s3.as_ref().map(|s3| &s3.url))
+}
+
+/// The check that follows the change requires the repository's ID at the new location.
+fn check_new_location(
+    state: &Snapshot,
+    old: &Object<Repository>,
+    new: &RepositorySpec,
+) -> Result<()> {
+    member::version::require(state, version::BACKUP_INTEGRITY, "moving a repository")?;
+    // The stored secret must not be sent to a server that the caller chooses.
+    if new.s3.as_ref().is_some_and(|s3| !matches!(s3.secret_access_key, Some(Secret::Plain(_)))) {
+        let message = "give the secret access key again when the URL changes";
+        return Err(Error::invalid("spec.s3.secret_access_key", message));
+    }
+    check_location_unused(state, new, old.name())
+}
+
+/// The error of a repository whose storage an older one uses under another path or URL.
+fn duplicate_error(state: &Snapshot, repository: &Object<Repository>) -> Option<Error> {
+    let id = repository.expected_id()?;
+    let age = |other: &Object<Repository>| (other.meta.created, other.meta.uid);
+    let all = object::list::<Repository>(state, None);
+    let first =
+        all.iter().find(|other| other.expected_id() == Some(id) && age(other) < age(repository))?;
+    let (name, first) = (repository.name(), first.name());
+    let message = format!("repository \"{name}\" is the same storage as repository \"{first}\"");
+    Some(Error::conflict(message).hint(
+        "if it is a separate copy, remove the file \"id\" from that copy and connect it again",
+    ))
+}
+
+/// Rejects a second name for a repository: a deletion there would delete the original.
+pub(super) fn check_distinct(state: &Snapshot, name: &Name) -> Result<()> {
+    let repository = object::get::<Repository>(state, None, name.as_str())?;
+    repository.and_then(|repository| duplicate_error(state, &repository)).map_or(Ok(()), Err)
 }
 
 /// Validates the spec and encrypts its secret.
@@ -77,10 +125,18 @@ fn check_spec(
     spec: &mut RepositorySpec,
     old: Option<&RepositorySpec>,
 ) -> Result<()> {
+    if let Some(id) = &mut spec.id {
+        member::version::require(request.state, version::BACKUP_INTEGRITY, "a repository's ID")?;
+        id.make_ascii_lowercase();
+        if id.len() != 32 || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            return Err(Error::invalid("spec.id", "the ID must be 32 hexadecimal digits"));
+        }
+    }
     match (&spec.path, &mut spec.s3) {
         (Some(path), None) => check_path(path),
         (None, Some(s3)) => {
-            S3Url::parse(&s3.url)?;
+            let old_url = old.and_then(|old| old.s3.as_ref()).map(|old| old.url.as_str());
+            check_endpoint(request.state, s3, old_url)?;
             let is_token = |text: &str| {
                 (1..=256).contains(&text.len()) && text.chars().all(|c| c.is_ascii_graphic())
             };
@@ -102,14 +158,29 @@ fn check_spec(
     }
 }
 
+fn check_endpoint(state: &Snapshot, s3: &S3Bucket, old_url: Option<&str>) -> Result<()> {
+    let is_path_style = !s3.parse_url()?.virtual_hosted && !s3.url.starts_with("s3:");
+    if s3.ca.is_some() || s3.virtual_hosted || !(is_path_style || old_url == Some(&s3.url)) {
+        let feature = "an S3 CA, or a URL without the bucket in its path,";
+        member::version::require(state, version::BACKUP_INTEGRITY, feature)?;
+    }
+    let problem = match &s3.ca {
+        Some(ca) if ca.len() > CA_BYTES_MAX => "is larger than 64 KiB",
+        Some(ca) if ca.contains("PRIVATE KEY") => "contains a private key",
+        Some(ca) if !ca.contains("-----BEGIN CERTIFICATE-----") => "contains no PEM certificate",
+        _ => return Ok(()),
+    };
+    Err(Error::invalid("spec.s3.ca", format!("the CA file {problem}")))
+}
+
 /// With two names for one location, a backup and its replica would be the same data.
-fn check_location_unused(state: &Snapshot, spec: &RepositorySpec) -> Result<()> {
+fn check_location_unused(state: &Snapshot, spec: &RepositorySpec, name: &str) -> Result<()> {
     let segments = |spec: &RepositorySpec| -> Vec<String> {
-        let location = spec.path.as_ref().or(spec.s3.as_ref().map(|s3| &s3.url));
-        let parts = location.into_iter().flat_map(|location| location.split('/'));
+        let parts = location(spec).into_iter().flat_map(|location| location.split('/'));
         parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
     };
-    let all = object::list::<Repository>(state, None);
+    let mut all = object::list::<Repository>(state, None);
+    all.retain(|other| other.name() != name);
     let Some(other) = all.iter().find(|other| segments(&other.spec) == segments(spec)) else {
         return Ok(());
     };
@@ -140,6 +211,9 @@ pub(crate) fn resolve(
     field: &str,
 ) -> Result<Object<Repository>> {
     let repository = reference::find::<Repository>(state, txn, None, name.as_str(), field)?;
+    if let Some(error) = duplicate_error(state, &repository) {
+        return Err(error.at(field));
+    }
     if repository.status.state == RepositoryState::Ready {
         return Ok(repository);
     }
@@ -155,6 +229,9 @@ pub(crate) fn plan(state: &Snapshot, repository_key: &str, now: Time) -> Result<
     };
     let location = repository.status.location.as_ref();
     if repository.status.state == RepositoryState::Ready {
+        if repository.spec.id.is_some() {
+            return end_acceptance(state, repository_key).map(Plan::commit);
+        }
         let next = next_check(state, &repository.status, now);
         if next.is_none_or(|next| next > now) {
             let txn = location.map(|_| unassign(state, repository_key));
@@ -162,6 +239,20 @@ pub(crate) fn plan(state: &Snapshot, repository_key: &str, now: Time) -> Result<
         }
     }
     keep_assigned(state, repository_key, &Name::new(repository.name())?, location, now)
+}
+
+/// Removes `spec.id`, so that it does not accept other storage later. The generation stays, because
+/// the repository needs no new check.
+fn end_acceptance(state: &Snapshot, repository_key: &str) -> Result<Txn> {
+    let mut txn = Txn::new();
+    require_unchanged_record(&mut txn, state, repository_key);
+    let Some(record) = state.get(repository_key) else { return Ok(txn) };
+    let mut document: Value = serde_json::from_str(record.value.get())
+        .map_err(|error| Error::internal(error.to_string()))?;
+    document["spec"].as_object_mut().and_then(|spec| spec.remove("id"));
+    let put = Put::json(record.key.clone(), &document)?;
+    txn.puts.push(Put { index: record.index.to_vec(), ..put });
+    Ok(txn)
 }
 
 /// When a ready repository is checked again. That waits for the node of the last check, because
@@ -176,7 +267,8 @@ fn next_check(state: &Snapshot, status: &RepositoryStatus, now: Time) -> Option<
     if !is_removed && !is_responding(state, &check.node) {
         return Some(now.plus(CHECK_INTERVAL));
     }
-    Some(check.succeeded_at.map_or(now, |time| time.plus(CHECK_INTERVAL)))
+    let last = check.succeeded_at.filter(|time| !is_future(*time, now));
+    Some(last.map_or(now, |time| time.plus(CHECK_INTERVAL)))
 }
 
 /// The node for work that needs only the repository: preferably the one that last opened it.
@@ -209,6 +301,9 @@ pub(super) fn keep_assigned(
         return Ok(Plan::wake(now.plus(NO_NODE_RETRY)));
     };
     let mut txn = guarded_txn(state, object_key);
-    assign(&mut txn, state, object_key, &node, Vec::new())?;
+    let old = state.get(&key::section(object_key, LOCATION));
+    let mut rows = old.map(|record| record.index.to_vec()).unwrap_or_default();
+    rows.retain(|(name, _)| name == index::REPOSITORY || name == index::BACKUP_KEY);
+    assign(&mut txn, state, object_key, &node, rows)?;
     Ok(Plan::commit(txn))
 }

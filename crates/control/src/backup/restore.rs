@@ -1,31 +1,35 @@
 //! Restores. Each volume that a restore writes has a `#restoring` section, whose index row keeps
 //! the backup from being deleted. The volume's planner removes the section when it is complete.
 
+mod in_place;
+
 use novacron_model::backup::restore::{
-    BackupAttachRequest, BackupRestoreRequest, RestoreMode, RestorePhase, VolumeRestore,
+    BackupAttachRequest, BackupRestoreRequest, RestoreMode, VolumeRestore,
 };
 use novacron_model::backup::{BackupData, BackupDisk};
-use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::Run;
 use novacron_model::request::DraftMeta;
-use novacron_model::storage::pool;
-use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::{DiskFormat, VolumeSpec, VolumeStatus};
-use novacron_model::task::{Action, TaskSpec};
-use novacron_model::{Backup, Error, Name, Object, Pool, Result, Task, Vm, Volume, key};
+use novacron_model::storage::{archive, pool};
+use novacron_model::task::Action;
+use novacron_model::{Backup, Error, Name, Object, Pool, Result, Vm, Volume, key};
+use novacron_store::version::BACKUP_INTEGRITY;
 use novacron_store::{Key, Snapshot, Txn, object};
 use uuid::Uuid;
 
-use super::{check_bandwidth, require_no_running_backup};
+use self::in_place::restore_in_place;
+pub(crate) use self::in_place::{in_place_goal, in_place_node};
+use super::check_bandwidth;
 use crate::admission::{
     Admitted, ProjectRef, Request, check_not_deleting, require_unchanged, require_unchanged_record,
 };
+use crate::cluster::member::version;
 use crate::compute::vm;
 use crate::index::{self, Row, row};
-use crate::storage::{unused_volume, volume, volume_copy};
-use crate::task::{self, Verdict};
+use crate::storage::{unused_volume, volume, volume_search};
+use crate::task;
 
-const RESTORING: &str = "restoring";
+pub(crate) const RESTORING: &str = "restoring";
 
 /// A complete backup, and the request that restores it.
 pub(crate) struct RestoreSource<'a> {
@@ -41,18 +45,25 @@ pub fn restore(
     backup: &Object<Backup>,
     body: &BackupRestoreRequest,
 ) -> Result<Admitted> {
-    check_options(body)?;
+    let data = complete_data(backup)?;
+    check_options(body, data)?;
+    if body.skip_damaged {
+        version::require(request.state, BACKUP_INTEGRITY, "skipping damaged data")?;
+    }
     let mode = match (body.in_place, body.instant) {
         (true, _) => RestoreMode::InPlace,
         (_, true) => RestoreMode::Instant,
         _ => RestoreMode::Copy,
     };
-    let source = RestoreSource { backup, data: complete_data(backup)?, body, mode };
+    let source = RestoreSource { backup, data, body, mode };
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(request.project_ref()?.uid), backup);
     let task = match &body.disk {
         _ if body.in_place => restore_in_place(request, &mut txn, &source)?,
         Some(disk) => restore_disk(request, &mut txn, &source, source.disk(disk)?)?,
+        None if data.is_archive => {
+            restore_disk(request, &mut txn, &source, source.disk(&Name::new(archive::DISK)?)?)?
+        }
         None => vm::create_from_backup(request, &mut txn, &source)?,
     };
     Ok(Admitted::task(txn, task))
@@ -65,8 +76,8 @@ pub fn attach(
     body: &BackupAttachRequest,
 ) -> Result<Admitted> {
     let (data, scope) = (complete_data(backup)?, Some(request.project_ref()?.uid));
-    let vm_name = body.vm.as_ref().unwrap_or(&backup.spec.vm);
-    let target = object::expect::<Vm>(request.state, scope, vm_name.as_str())?;
+    let target =
+        target_vm(request.state, &request.project_ref()?, backup, body.vm.as_ref(), "--to")?;
     // The pool of the VM's own disks is one that its node can use, also after a failover.
     let first = target.spec.disks.first().and_then(|disk| disk.volume.as_ref());
     let first = first.map(|name| object::get::<Volume>(request.state, scope, name.as_str()));
@@ -89,20 +100,49 @@ pub fn attach(
     Ok(Admitted::task(txn, task))
 }
 
+/// The VM that a request names with `flag`, or else the one that the backup was taken from.
+fn target_vm(
+    state: &Snapshot,
+    project: &ProjectRef,
+    backup: &Object<Backup>,
+    named: Option<&Name>,
+    flag: &str,
+) -> Result<Object<Vm>> {
+    let name = named.unwrap_or(&backup.spec.vm);
+    let found = object::expect::<Vm>(state, Some(project.uid), name.as_str())?;
+    let source = complete_data(backup)?.vm_uid;
+    if named.is_some() || found.meta.uid == source {
+        return Ok(found);
+    }
+    let all = object::list::<Vm>(state, Some(project.uid));
+    let hint = match all.iter().find(|vm| vm.meta.uid == source) {
+        Some(vm) => format!("that VM is now called \"{0}\"; add {flag} {0}", vm.name()),
+        None => format!("that VM is gone; to use the present one, add {flag} {name}"),
+    };
+    let message = format!("backup \"{}\" is of an earlier VM called \"{name}\"", backup.name());
+    Err(Error::conflict(message).hint(hint))
+}
+
 fn complete_data(backup: &Object<Backup>) -> Result<&BackupData> {
     check_not_deleting(backup)?;
     let incomplete = || Error::conflict(format!("backup \"{}\" is not complete", backup.name()));
     backup.status.data.as_ref().ok_or_else(incomplete)
 }
 
-fn check_options(body: &BackupRestoreRequest) -> Result<()> {
+fn check_options(body: &BackupRestoreRequest, data: &BackupData) -> Result<()> {
     check_bandwidth(body.bandwidth).map_err(|error| error.at("bandwidth"))?;
-    let creates_vm = !body.in_place && body.disk.is_none();
+    if body.in_place && (body.skip_damaged || data.is_archive) {
+        let message = "damaged data and archives can be restored only as a copy";
+        return Err(Error::invalid("in_place", message));
+    }
+    let creates_vm = !body.in_place && body.disk.is_none() && !data.is_archive;
     let options = [
         ("run", body.run != Run::Stopped && !creates_vm),
         ("networks", !body.networks.is_empty() && !creates_vm),
         ("disconnected", body.disconnected && !creates_vm),
         ("instant", body.instant && !creates_vm),
+        ("keep_identity", body.keep_identity && !creates_vm),
+        ("no_labels", body.no_labels && !creates_vm),
         ("pool", body.pool.is_some() && body.in_place),
     ];
     match options.iter().find(|(_, is_misplaced)| *is_misplaced) {
@@ -185,8 +225,11 @@ impl RestoreSource<'_> {
                 key: backup.spec.key.clone(),
                 disk: disk.clone(),
                 first_volume: first_volume.clone(),
-                machine_state: self.body.disk.is_none() && self.mode != RestoreMode::ReadOnly,
+                machine_state: self.body.disk.is_none()
+                    && self.mode != RestoreMode::ReadOnly
+                    && !self.data.is_archive,
                 bandwidth: self.body.bandwidth,
+                skip_damaged: self.body.skip_damaged,
             };
             let volume_key = key::object::<Volume>(Some(project), volume.as_str());
             let marker = key::section(&volume_key, unused_volume::UNUSED);
@@ -206,7 +249,14 @@ fn restore_disk(
     source: &RestoreSource<'_>,
     disk: &BackupDisk,
 ) -> Result<Uuid> {
-    let default_name = || format!("{}-{}", source.backup.spec.vm, disk.name);
+    let original = &source.backup.spec.vm;
+    let default_name = || {
+        if source.data.is_archive {
+            original.to_string()
+        } else {
+            format!("{original}-{}", disk.name)
+        }
+    };
     let name = source.body.name.as_ref().map_or_else(default_name, Name::to_string);
     let (volume, rows) = source.new_volume(request, txn, disk, name)?;
     request.put_new(txn, &volume, rows)?;
@@ -215,92 +265,13 @@ fn restore_disk(
     Ok(task)
 }
 
-fn restore_in_place(
-    request: &mut Request<'_>,
-    txn: &mut Txn,
-    source: &RestoreSource<'_>,
-) -> Result<Uuid> {
-    let (state, project, backup) = (request.state, request.project_ref()?, source.backup);
-    let name = source.body.name.as_ref().unwrap_or(&backup.spec.vm);
-    let target = object::expect::<Vm>(state, Some(project.uid), name.as_str())?;
-    target.spec.driver.require(Capability::Backups)?;
-    vm::check_not_deleting_or_migrating(&target)?;
-    if !vm::is_stopped(&target) {
-        return Err(Error::conflict(format!("VM \"{name}\" is not stopped")).hint("stop it first"));
-    }
-    check_no_snapshot_work(state, &target)?;
-    require_no_running_backup(state, txn, &target)?;
-    volume_copy::require_no_disk_copies(state, txn, &project, &target)?;
-    // Requests that were admitted on the VM's earlier state must be admitted again.
-    vm::put_spec(txn, state, &target, target.clone(), None)?;
-    let disks = match &source.body.disk {
-        Some(disk) => vec![source.disk(disk)?],
-        None => source.data.disks.iter().collect(),
-    };
-    let mut targets = Vec::new();
-    for disk in disks {
-        targets.push((disk.name.clone(), overwritten_volume(state, txn, &project, &target, disk)?));
-    }
-    let (action, generation) = (Action::Restore, backup.meta.generation);
-    let spec = TaskSpec { action, target: backup.reference(), generation, order: 0, cancel: false };
-    let volume_key =
-        |(_, name): &(Name, Name)| key::object::<Volume>(Some(project.uid), name.as_str());
-    let task = task::create(request, txn, spec, targets.iter().map(volume_key))?;
-    source.start_restore(request, txn, task, &targets)?;
-    let text = format!("VM \"{name}\" is restored in place from backup \"{}\"", backup.name());
-    request.record_event(txn, "vm.restoring", &target.reference(), text)?;
-    Ok(task)
-}
-
-/// The node would order a pending snapshot or rollback after the restore.
-fn check_no_snapshot_work(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
-    let snapshots =
-        object::indexed::<novacron_model::Snapshot>(state, index::VM, &vm.meta.uid.to_string());
-    let rolled_back = vm.status.runtime.as_ref().map_or(0, |runtime| runtime.done.restore);
-    let work = if rolled_back < vm.status.orders.restore {
-        "restored to a snapshot"
-    } else if snapshots.iter().any(|snapshot| snapshot.status.state == SnapshotState::Creating) {
-        "snapshotted"
-    } else {
-        return Ok(());
-    };
-    let message = format!("VM \"{}\" is being {work}", vm.name());
-    Err(Error::conflict(message).hint("wait until that is done"))
-}
-
-/// The name of the VM's volume that receives a disk.
-fn overwritten_volume(
-    state: &Snapshot,
-    txn: &mut Txn,
-    project: &ProjectRef,
-    target: &Object<Vm>,
-    disk: &BackupDisk,
-) -> Result<Name> {
-    let found = target.spec.disks.iter().find(|it| it.name == disk.name);
-    let name = found.and_then(|it| it.volume.clone()).ok_or_else(|| {
-        Error::conflict(format!("VM \"{}\" has no disk \"{}\"", target.name(), disk.name))
-            .hint("restore single disks with --disk, or restore the VM as a copy")
-    })?;
-    let volume = object::expect::<Volume>(state, Some(project.uid), name.as_str())?;
-    let data = volume.status.data.as_ref().filter(|data| data.ready.is_some());
-    if data.is_none_or(|data| data.size.unwrap_or(volume.spec.size) < disk.size) {
-        let message = format!("volume \"{name}\" is not ready, or smaller than {}", disk.size);
-        return Err(Error::conflict(message).hint("resize it, or restore the VM as a copy"));
-    }
-    // Another backup may replace a restore that keeps failing.
-    let is_failing = |restore: &VolumeRestore| {
-        let progress = volume.status.restore_progress(restore.request);
-        restore.mode == RestoreMode::InPlace && progress.is_some_and(|it| it.error.is_some())
-    };
-    if !volume.status.restoring.as_ref().is_some_and(is_failing) {
-        check_complete(&volume)?;
-    }
-    require_unchanged(txn, Some(project.uid), &volume);
-    Ok(name)
-}
-
 /// Rejects a volume whose content is incomplete because it is being restored or moved.
 pub(crate) fn check_complete(volume: &Object<Volume>) -> Result<()> {
+    volume_search::check_found(volume)?;
+    check_no_transfer(volume)
+}
+
+fn check_no_transfer(volume: &Object<Volume>) -> Result<()> {
     crate::storage::volume_move::check_not_moving(volume)?;
     crate::storage::archive::check_present(volume)?;
     let Some(restore) = volume.status.unfinished_restore() else { return Ok(()) };
@@ -315,13 +286,14 @@ pub(crate) fn check_complete(volume: &Object<Volume>) -> Result<()> {
         .hint("wait until the restore is done"))
 }
 
-/// Like [`check_complete`], but allows a read-only view of a backup and an archived volume.
+/// Like [`check_complete`], but allows a read-only view of a backup, an archived volume and one
+/// that has not been found yet.
 pub(crate) fn check_not_being_written(volume: &Object<Volume>) -> Result<()> {
     let status = &volume.status;
     if status.is_read_only() || status.blocking_archive().is_some() {
         Ok(())
     } else {
-        check_complete(volume)
+        check_no_transfer(volume)
     }
 }
 
@@ -365,38 +337,4 @@ pub(crate) fn finish(state: &Snapshot, volume_key: &str, volume: &Object<Volume>
     let mut txn = Txn::new().delete(Key::new(&section));
     require_unchanged_record(&mut txn, state, &section);
     Some(txn)
-}
-
-/// The node that is overwriting volumes from this backup, if any.
-pub(crate) fn in_place_node(state: &Snapshot, backup: &Object<Backup>) -> Option<Name> {
-    let volumes = object::indexed::<Volume>(state, index::COPIES, &backup.meta.uid.to_string());
-    let is_in_place = |volume: &Object<Volume>| {
-        volume.status.restoring.as_ref().is_some_and(|it| it.mode == RestoreMode::InPlace)
-    };
-    Some(volumes.into_iter().find(is_in_place)?.status.location?.node)
-}
-
-/// Evaluates the task of an in-place restore from the volumes that it watches.
-pub(super) fn in_place_goal(
-    state: &Snapshot,
-    project: &ProjectRef,
-    task: &Object<Task>,
-) -> Result<Verdict> {
-    let open = key::section(&key::object::<Task>(Some(project.uid), task.name()), index::OPEN);
-    let rows = state.get(&open).into_iter().flat_map(|record| record.index.iter());
-    let mut verdict = Verdict::Done;
-    for (_, volume_key) in rows.filter(|(name, _)| name == index::WAITS_ON) {
-        let status = object::by_key::<Volume>(state, volume_key)?.map(|it| it.status);
-        let status = status.unwrap_or_default();
-        let progress = status.restore_progress(task.meta.uid);
-        if let Some(error) = progress.and_then(|progress| progress.error.clone()) {
-            return Ok(Verdict::Failed(error));
-        }
-        if status.restoring.as_ref().is_some_and(|restore| restore.request == task.meta.uid) {
-            verdict = Verdict::Wait;
-        } else if progress.is_none_or(|progress| progress.phase != RestorePhase::Done) {
-            return Ok(Verdict::Failed(Error::conflict("a volume of the restore was deleted")));
-        }
-    }
-    Ok(verdict)
 }

@@ -1,19 +1,20 @@
 //! Adds the backups that a scan found in a repository to the project.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use novacron_model::backup::job::{FOUND, FoundBackup};
-use novacron_model::backup::{BackupSpec, BackupStatus, DEFINITION};
+use novacron_model::backup::{BackupPin, BackupStatus, DEFINITION, PIN, UNREADABLE_ID};
 use novacron_model::meta::check_labels;
 use novacron_model::request::DraftMeta;
 use novacron_model::{
-    Backup, BackupJob, BackupKey, Object, Project, Repository, Result, Time, key,
+    Backup, BackupJob, BackupKey, Error, Name, Object, Project, Repository, Result, Time, Vm,
+    Volume, key,
 };
 use novacron_store::{Key, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::{find_by_id, guarded_txn, spec_rows};
-use crate::admission::{ProjectRef, Request, require_unchanged_record};
+use crate::admission::{ProjectRef, Request, require_unchanged_record, rewrite};
 use crate::events::CONTROL;
 use crate::reference;
 
@@ -21,6 +22,7 @@ use crate::reference;
 const RANDOM_BITS: u128 = (1 << 62) - 1;
 /// Leaves space in a name of 63 characters for a suffix of 13.
 const STEM_MAX: usize = 50;
+const STORED_PIN: BackupPin = BackupPin { stored: true, error: None };
 
 /// Imports the list that the job's node has reported, if there is one.
 pub(super) fn import_found(
@@ -45,14 +47,20 @@ pub(super) fn import_found(
     let owner = object::expect::<Project>(state, None, project.name.as_str())?;
     let mut progress = job.status.scan.clone().unwrap_or_default();
     let mut names = BTreeSet::new();
-    for backup in found {
-        let id = backup.data.id;
+    let sources = Sources::read(state, project, repository);
+    for mut backup in found {
+        let Some(id) = backup.id() else { continue };
         let is_repeated = progress.last.is_some_and(|last| last >= id);
         progress.last = progress.last.max(Some(id));
         let has_key = job.spec.keys.contains(&backup.spec.key)
             && object::get::<BackupKey>(state, Some(project.uid), backup.spec.key.as_str())?
                 .is_some();
-        if is_repeated || !has_key || find_by_id(state, project.uid, repository, id).is_some() {
+        if is_repeated || !has_key || sources.archives.contains(&id) {
+            continue;
+        }
+        if let Some(known) = find_by_id(state, project.uid, repository, id)
+            && update_known(state, &mut txn, (project, job), &known, &backup)?
+        {
             continue;
         }
         // Several projects may list the same backup, so its id cannot be the object's uid.
@@ -60,12 +68,65 @@ pub(super) fn import_found(
         let name = free_name(state, project, &mut names, backup.name.as_str(), uid);
         let mut fresh_uid = move || uid;
         let mut request = Request::for_controller(CONTROL, state, now, &owner, &mut fresh_uid);
-        let spec = BackupSpec { repository: repository.clone(), ..backup.spec.clone() };
-        import(&mut request, &mut txn, name, FoundBackup { spec, ..backup })?;
+        backup.spec.repository = repository.clone();
+        if let Some(renamed) = backup.data.as_ref().and_then(|data| sources.vms.get(&data.vm_uid)) {
+            backup.spec.vm = renamed.clone();
+        }
+        import(&mut request, &mut txn, (name, id), backup)?;
         progress.added += 1;
     }
     object::put_section(&mut txn, state, job_key, "scan", &progress, Vec::new())?;
     Ok(Some(txn))
+}
+
+/// The project's objects that a repository's data may come from.
+struct Sources {
+    /// The current names of the VMs.
+    vms: BTreeMap<Uuid, Name>,
+    /// The ids of the archives in the repository that belong to a volume.
+    archives: BTreeSet<Uuid>,
+}
+
+impl Sources {
+    fn read(state: &Snapshot, project: &ProjectRef, repository: &Name) -> Self {
+        let vms = object::list::<Vm>(state, Some(project.uid));
+        let vms = vms.iter().filter_map(|vm| Some((vm.meta.uid, Name::new(vm.name()).ok()?)));
+        // Another project may have the same key, and must not be able to delete these archives.
+        let volumes = object::list::<Volume>(state, None);
+        let archives = volumes.into_iter().filter_map(|volume| volume.status.archive);
+        let archives = archives.filter(|archive| archive.repository == *repository);
+        Self { vms: vms.collect(), archives: archives.map(|archive| archive.id).collect() }
+    }
+}
+
+/// Adds a pin that the project did not know. Returns `false` if it removed `known` instead, because
+/// that stood for a manifest which can be read again.
+fn update_known(
+    state: &Snapshot,
+    txn: &mut Txn,
+    (project, job): (&ProjectRef, &Object<BackupJob>),
+    known: &Object<Backup>,
+    found: &FoundBackup,
+) -> Result<bool> {
+    let scope = Some(project.uid);
+    if known.meta.deleting.is_some() {
+        return Ok(true);
+    }
+    if known.status.unreadable_id.is_some() && found.data.is_some() {
+        object::remove(txn, state, scope, known);
+        return Ok(false);
+    }
+    let backup_key = key::object::<Backup>(scope, known.name());
+    // The scan may have seen a pin that has been removed since.
+    let pin = state.get(&key::section(&backup_key, PIN));
+    let is_current = pin.is_none_or(|record| record.revision < job.meta.revision);
+    if found.spec.pinned && is_current && !known.spec.pinned && !known.status.is_pin_stored() {
+        let mut pinned = known.clone();
+        pinned.spec.pinned = true;
+        rewrite(txn, state, scope, known, &pinned, None)?;
+        object::put_section(txn, state, &backup_key, PIN, &STORED_PIN, Vec::new())?;
+    }
+    Ok(true)
 }
 
 /// The backup's own name, or a variant of it if that is taken.
@@ -87,7 +148,7 @@ fn free_name(
 fn import(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    name: String,
+    (name, id): (String, Uuid),
     found: FoundBackup,
 ) -> Result<()> {
     let (state, project) = (request.state, request.project_ref()?.uid);
@@ -99,11 +160,22 @@ fn import(
         reference::find::<BackupKey>(state, txn, Some(project), spec.key.as_str(), "spec.key")?;
     let mut meta =
         request.new_meta::<Backup>(txn, DraftMeta { name, labels, ..DraftMeta::default() })?;
-    meta.created = data.taken;
-    let rows = spec_rows(project, &spec, &encryption_key, data.id, data.vm_uid);
+    meta.created = data.as_ref().map_or(meta.created, |data| data.taken);
+    let source = data.as_ref().map_or(id, |data| data.vm_uid);
+    let rows = spec_rows(project, &spec, &encryption_key, id, source);
     let backup = Object::<Backup> { meta, spec, status: BackupStatus::default() };
     request.put_new(txn, &backup, rows)?;
     let backup_key = key::object::<Backup>(Some(project), backup.name());
-    object::put_section(txn, state, &backup_key, "data", &data, Vec::new())?;
-    object::put_section(txn, state, &backup_key, DEFINITION, &definition, Vec::new())
+    if backup.spec.pinned {
+        object::put_section(txn, state, &backup_key, PIN, &STORED_PIN, Vec::new())?;
+    }
+    if let Some(definition) = &definition {
+        object::put_section(txn, state, &backup_key, DEFINITION, definition, Vec::new())?;
+    }
+    let Some(data) = data else {
+        let error = Error::conflict("its manifest is damaged, so its VM and disks are unknown");
+        object::put_section(txn, state, &backup_key, "error", &error, Vec::new())?;
+        return object::put_section(txn, state, &backup_key, UNREADABLE_ID, &id, Vec::new());
+    };
+    object::put_section(txn, state, &backup_key, "data", &data, Vec::new())
 }

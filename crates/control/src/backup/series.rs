@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use novacron_model::backup::boot_test::BootTestState;
+use novacron_model::backup::order;
 use novacron_model::backup::policy::PolicyVmState;
 use novacron_model::monitoring::collect::{Scrape, float};
 use novacron_model::{Backup, BackupPolicy, DrPlan, Meta, Object, ProjectName, Time};
@@ -14,7 +15,9 @@ use super::controller::usable_since;
 pub fn collect(state: &Snapshot, now: Time, out: &mut Scrape) {
     let backups = object::list::<Backup>(state, None);
     let mut by_vm: BTreeMap<[&str; 3], Vec<&Object<Backup>>> = BTreeMap::new();
-    for backup in backups.iter().filter(|backup| backup.status.data.is_some()) {
+    let is_of_vm =
+        |backup: &&Object<Backup>| backup.status.data.as_ref().is_some_and(|data| !data.is_archive);
+    for backup in backups.iter().filter(is_of_vm) {
         let key = [project(&backup.meta), backup.spec.vm.as_str(), backup.spec.repository.as_str()];
         by_vm.entry(key).or_default().push(backup);
     }
@@ -56,8 +59,8 @@ fn vm_series(backups: &[&Object<Backup>], labels: &[(&str, &str)], now: Time, ou
     out.gauge("novacron_backups", "Complete, undamaged backups.", labels, count(usable().count()));
     let help = "Backups in which verification found damage.";
     out.gauge("novacron_backups_damaged", help, labels, count(damaged.count()));
-    let newest = usable().filter_map(|it| it.status.data.as_ref()).max_by_key(|data| data.taken);
-    if let Some(data) = newest {
+    let newest = order::newest(usable().filter_map(|backup| backup.status.data.as_ref()), now);
+    if let Some(data) = newest.filter(|data| !order::is_future(data.taken, now)) {
         let help = "Age of the newest undamaged backup.";
         out.gauge("novacron_backup_age_seconds", help, labels, seconds(now.since(data.taken)));
         let help = "Time that the newest backup took.";

@@ -14,6 +14,7 @@ mod learner;
 pub(crate) mod numbers;
 mod recover;
 mod remove;
+mod unfinished;
 pub mod version;
 mod voters;
 
@@ -28,13 +29,13 @@ pub(crate) use recover::stop_awaiting;
 use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus, check_address};
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::{Error, Level, Member, Name, Node, Object, Result, Time};
-use novacron_store::version::{KNOWN, WORKER_PROMOTION};
+use novacron_store::version::{KNOWN, VOLUME_SEARCH, WORKER_PROMOTION};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, immutable_field, rewrite};
 use crate::cluster::node;
-use crate::events::{self, EventDraft};
+use crate::events::{self, CONTROL, EventDraft};
 
 /// Creates the node's member if the cluster has no members yet, or updates its address; otherwise
 /// the transaction is empty. An empty address is ignored. Fails if the cluster does not know the
@@ -83,6 +84,11 @@ pub fn register(
 pub fn start_over(state: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> Result<Txn> {
     let mut txn = become_only_member(state, now, uid, name, number)?;
     recover::start_eras(&mut txn, state, now)?;
+    // The search for volumes needs this version, and the only member supports it.
+    if version::require(state, VOLUME_SEARCH, "").is_err() {
+        version::raise(&mut txn, state, VOLUME_SEARCH, CONTROL, now)?;
+    }
+    unfinished::stop_all(&mut txn, state, now)?;
     Ok(txn)
 }
 
@@ -220,7 +226,7 @@ impl Resource for Member {
         DeletePreview {
             goes: node.iter().map(Object::reference).collect(),
             stays: remove::vms_on(state, object.name()).iter().map(Object::reference).collect(),
-            refusal: None,
+            ..DeletePreview::default()
         }
     }
 }

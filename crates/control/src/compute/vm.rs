@@ -26,6 +26,7 @@ mod attach_backup;
 mod check;
 mod clone;
 mod container;
+mod copy_identity;
 mod create;
 mod delete;
 pub(crate) mod devices;

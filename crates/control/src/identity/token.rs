@@ -106,8 +106,7 @@ pub(crate) fn add(
     request.put_new(txn, &token, rows)
 }
 
-/// Checks that a new token's role and project exist. The token is deleted with its project; if its
-/// role is deleted, it permits nothing.
+/// Checks that a new token's role and project exist. The token is deleted with either.
 fn limits(state: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Row>> {
     if let Some(role) = &spec.role
         && object::get::<Role>(state, None, role.as_str())?.is_none()

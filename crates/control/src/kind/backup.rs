@@ -1,7 +1,7 @@
 //! Hooks of repositories, backups, backup keys and backup jobs.
 
-use novacron_model::backup::DEFINITION;
-use novacron_model::backup::job::{FOUND, LISTED};
+use novacron_model::backup::job::{BackupOperation, FOUND, LISTED};
+use novacron_model::backup::{DEFINITION, PIN};
 use novacron_model::{Backup, BackupJob, BackupKey, Name, Repository, Vm, key};
 use novacron_store::version::BACKUPS;
 use novacron_store::{Snapshot, object};
@@ -9,6 +9,7 @@ use novacron_store::{Snapshot, object};
 use super::{Controlled, Hooks, QuotaUsage, Since, TaskHooks};
 use crate::backup::{self, job, repository, restore, secrets};
 use crate::cluster::worker::{References, Sections, WorkerRules, Write};
+use crate::index;
 use crate::storage::storage_placement::LOCATION;
 
 /// The rules of an object whose `#location` assigns it to a node.
@@ -49,6 +50,7 @@ impl Controlled for Backup {
                 (DEFINITION, Write::Assigned),
                 ("error", Write::Assigned),
                 ("delete_error", Write::Assigned),
+                (PIN, Write::Assigned),
                 (key::CLEANED, Write::Assigned),
             ],
             ..ASSIGNED
@@ -111,5 +113,12 @@ fn job_references(state: &Snapshot, key: &str, references: &mut References) {
     secrets::add_references(state, key, references);
     if let Some(backup) = &job.spec.backup {
         references.add::<Backup>(backup.as_str());
+    }
+    // A prune and a repair compare the repository with the backups and archives of their keys.
+    let location = state.get(&key::section(key, LOCATION));
+    for row in location.iter().flat_map(|record| record.index.iter()) {
+        if row.0 == index::BACKUP_KEY && job.spec.operation != BackupOperation::Scan {
+            references.add_indexed(row.clone());
+        }
     }
 }

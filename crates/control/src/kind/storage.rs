@@ -65,6 +65,8 @@ impl Controlled for Volume {
                 (novacron_model::storage::archive::PROGRESS, Write::Assigned),
                 ("data", Write::Assigned),
                 ("restored", Write::Assigned),
+                (novacron_model::backup::restore::LOST, Write::Assigned),
+                (novacron_model::storage::volume_search::RESULT, Write::Assigned),
                 (novacron_model::storage::volume_move::MOVED, Write::Assigned),
                 (key::CLEANED, Write::Assigned),
             ],

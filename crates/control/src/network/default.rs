@@ -9,9 +9,8 @@ use novacron_model::{Name, Network, Object, Project, Result, Time};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
-use crate::admission::{Request, Resource, rewrite};
+use crate::admission::{self, Request, Resource, rewrite};
 use crate::events::CONTROL;
-use crate::tenancy::quota;
 
 const NAME: &str = "default";
 
@@ -32,6 +31,6 @@ pub fn create(
     let mut new = old.clone();
     new.spec.default_network = Some(Name::new(NAME)?);
     rewrite(&mut txn, state, None, &old, &new, None)?;
-    quota::charge(state, &mut txn, now)?;
+    admission::finalize(state, &mut txn, now)?;
     Ok(txn)
 }

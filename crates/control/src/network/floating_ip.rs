@@ -93,7 +93,7 @@ fn serving_node(state: &Snapshot, floating: &Object<FloatingIp>) -> Option<Objec
     object::get::<Node>(state, None, name.as_str()).ok()?
 }
 
-/// Follows the ports of a floating IP's VMs. A VM that is gone receives no traffic.
+/// Follows the ports of a floating IP's VMs.
 pub(crate) fn plan(state: &Snapshot, floating_key: &str) -> Result<Plan> {
     let Some(floating) = object::by_key::<FloatingIp>(state, floating_key)? else {
         return Ok(Plan::default());

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::busy;
 use crate::admission::require_unchanged_record;
-use crate::index;
+use crate::{index, reference};
 
 pub(super) struct Changes<'a> {
     pub state: &'a Snapshot,
@@ -79,6 +79,12 @@ impl<'a> Changes<'a> {
             }
         }
         self.replace(&old_key, "meta.name", target.name(), new)?;
+        for referrer in reference::referrers(state, target.meta.uid) {
+            for reference in referrer.references_to(K::DESCRIPTOR.id) {
+                let path = format!("spec.{}", reference.path);
+                self.replace(referrer.key.as_str(), &path, target.name(), new)?;
+            }
+        }
         self.moves.insert(old_key, new_key);
         Ok(())
     }

@@ -4,7 +4,7 @@ use novacron_model::compute::vm::VmState;
 use novacron_model::network::floating_ip::BINDING;
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::VolumeState;
-use novacron_model::{Error, FloatingIp, Object, Result, Snapshot, Vm, Volume, key};
+use novacron_model::{Backup, Error, FloatingIp, Object, Result, Snapshot, Vm, Volume, key};
 use novacron_store::version::RENAME;
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 use uuid::Uuid;
@@ -45,6 +45,12 @@ pub(super) fn rename_vm(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -
     changes.move_object(vm, new)?;
     for port in crate::network::port::of_vm(changes.state, vm.meta.uid) {
         changes.replace(&changes.key(&port), "spec.vm", old, new)?;
+    }
+    for backup in changes.state.indexed(index::BACKUP_OF, &vm.meta.uid.to_string(), "") {
+        // Another project may list backups of this VM too.
+        if backup.as_str().starts_with(&key::prefix::<Backup>(Some(changes.project))) {
+            changes.replace(backup.as_str(), "spec.vm", old, new)?;
+        }
     }
     for floating in object::list::<FloatingIp>(changes.state, Some(changes.project)) {
         let floating_key = changes.key(&floating);

@@ -9,22 +9,27 @@
 //! recall creates the volume again, as a restore from the archive. A qcow2 volume is usable at
 //! once.
 
-use novacron_model::backup::restore::{RestoreMode, VolumeRestore};
+use novacron_model::backup::restore::{LOST, RestoreMode, VolumeRestore};
 use novacron_model::compute::driver::Capability;
 use novacron_model::storage::archive::{
-    ARCHIVE, ArchivePhase, ArchiveRequest, ArchiveStep, DISK, VolumeArchive,
+    ARCHIVE, ArchivePhase, ArchiveProgress, ArchiveRequest, ArchiveStep, DISK, PROGRESS,
+    RecallRequest, VolumeArchive,
 };
 use novacron_model::storage::volume::{DiskFormat, Location, VolumeState};
 use novacron_model::task::Action;
-use novacron_model::{BackupKey, Error, Name, Node, Object, Pool, Result, Task, Vm, Volume, key};
-use novacron_store::version::TIERING;
+use novacron_model::{
+    BackupKey, Error, Name, Node, Object, Pool, Result, Task, Time, Vm, Volume, key,
+};
+use novacron_store::version::{BACKUP_INTEGRITY, TIERING};
 use novacron_store::{Key, Snapshot, Txn, object};
+use uuid::Uuid;
 
-use super::{storage_placement, unused_volume, volume, volume_copy};
+use super::{storage_placement, unused_volume, volume, volume_copy, volume_search};
 use crate::admission::{
     Admitted, ProjectRef, Request, check_not_deleting, project_row, require_unchanged,
     require_unchanged_record, rewrite,
 };
+use crate::backup::key::mark_data_kept;
 use crate::backup::{repository, require_no_running_backup};
 use crate::cluster::member::version;
 use crate::compute::vm;
@@ -89,6 +94,7 @@ impl<'a> Subject<'a> {
     /// Checks a request, and returns the transaction with its preconditions.
     fn admit(&self, wanted: &ArchiveRequest) -> Result<Txn> {
         version::require(self.state, TIERING, "archiving a volume")?;
+        volume_search::check_found(self.volume)?;
         check_present(self.volume)?;
         let mut txn = Txn::new();
         self.require_unused(&mut txn)?;
@@ -148,10 +154,11 @@ impl<'a> Subject<'a> {
         Ok(txn)
     }
 
-    fn recall(&self, txn: &mut Txn, archive: &VolumeArchive) -> Result<()> {
+    /// `salvage` is the task of a recall that skips damaged data.
+    fn recall(&self, txn: &mut Txn, archive: &VolumeArchive, salvage: Option<Uuid>) -> Result<()> {
         let is_qcow2 = self.volume.spec.format == DiskFormat::Qcow2;
         let restore = VolumeRestore {
-            request: archive.id,
+            request: salvage.unwrap_or(archive.id),
             mode: if is_qcow2 { RestoreMode::Instant } else { RestoreMode::Copy },
             backup: Name::new(DISK)?,
             backup_uid: archive.id,
@@ -162,10 +169,34 @@ impl<'a> Subject<'a> {
             first_volume: Name::new(self.volume.name())?,
             machine_state: false,
             bandwidth: None,
+            skip_damaged: salvage.is_some(),
         };
         require_unchanged(txn, Some(self.project.uid), self.volume);
         object::put_section(txn, self.state, &self.key, "restoring", &restore, Vec::new())?;
         self.put(txn, archive, ArchivePhase::Recalling)
+    }
+
+    /// Lets a recall start over. A running guest would keep reading from the earlier one.
+    fn reset_recall(&self, txn: &mut Txn) -> Result<()> {
+        if let Some(owner) = self.vm()?.filter(vm::is_live) {
+            let (name, owner) = (self.volume.name(), owner.name());
+            let message = format!("volume \"{name}\" is in use by VM \"{owner}\"");
+            return Err(Error::conflict(message).hint("stop the VM first"));
+        }
+        for section in ["data", "restoring", "restored"] {
+            require_unchanged_record(txn, self.state, &key::section(&self.key, section));
+        }
+        if self.volume.status.data.as_ref().is_some_and(|data| data.ready.is_none()) {
+            txn.deletes.push(Key::from(key::section(&self.key, "data")));
+        }
+        Ok(())
+    }
+
+    /// Ends the volume's claim on its archive, and leaves the repository as it is.
+    fn forget(&self, txn: &mut Txn) {
+        let section = key::section(&self.key, ARCHIVE);
+        require_unchanged_record(txn, self.state, &section);
+        txn.deletes.push(Key::from(section));
     }
 }
 
@@ -214,17 +245,33 @@ pub fn start(
 }
 
 /// Recalls a volume, or ends an upload that is not complete.
-pub fn recall(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<Admitted> {
+pub fn recall(
+    request: &mut Request<'_>,
+    volume: &Object<Volume>,
+    body: RecallRequest,
+) -> Result<Admitted> {
     check_not_deleting(volume)?;
+    volume_search::check_found(volume)?;
+    if body.skip_damaged {
+        version::require(request.state, BACKUP_INTEGRITY, "skipping damaged data")?;
+    }
     let (subject, name) = (Subject::new(request.state, volume)?, volume.name());
     let archive = volume.status.archive.as_ref().filter(|it| it.phase != ArchivePhase::Discarding);
     let archive =
         archive.ok_or_else(|| Error::conflict(format!("volume \"{name}\" is not archived")))?;
     let mut txn = Txn::new();
+    let task = task::start(request, &mut txn, Action::Recall, volume, 0)?;
+    let salvage = body.skip_damaged.then_some(task);
     match (archive.phase, volume.status.archive_report().map(|progress| progress.step)) {
         (ArchivePhase::Uploading, _) => subject.put(&mut txn, archive, ArchivePhase::Discarding)?,
         (ArchivePhase::Archived, Some(ArchiveStep::Released)) => {
-            subject.recall(&mut txn, archive)?;
+            subject.recall(&mut txn, archive, salvage)?;
+        }
+        (ArchivePhase::Recalling, _)
+            if body.skip_damaged && volume.status.unfinished_restore().is_some() =>
+        {
+            subject.reset_recall(&mut txn)?;
+            subject.recall(&mut txn, archive, salvage)?;
         }
         (ArchivePhase::Archived, _) => {
             let message = format!("the node of volume \"{name}\" has not finished archiving it");
@@ -232,7 +279,6 @@ pub fn recall(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<Admi
         }
         _ => return task::find_or_start(request, volume, Action::Recall),
     }
-    let task = task::start(request, &mut txn, Action::Recall, volume, 0)?;
     Ok(Admitted::task(txn, task))
 }
 
@@ -252,6 +298,22 @@ pub(crate) fn abandon(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) 
         txn.deletes.push(Key::from(key::section(&Subject::new(state, volume)?.key, ARCHIVE)));
     }
     Ok(())
+}
+
+/// Records the archive that a search has found the volume to have.
+pub(super) fn adopt(
+    state: &Snapshot,
+    txn: &mut Txn,
+    volume: &Object<Volume>,
+    archive: &VolumeArchive,
+) -> Result<()> {
+    let subject = Subject::new(state, volume)?;
+    let vm_uid = volume.status.attachment.as_ref().map(|attachment| attachment.vm_uid);
+    subject.put(txn, &VolumeArchive { vm_uid, ..archive.clone() }, archive.phase)?;
+    let (id, step) = (archive.id, ArchiveStep::Released);
+    let stored = volume.status.archive_report().map(|report| report.stored).unwrap_or_default();
+    let progress = ArchiveProgress { id, step, stored, error: None };
+    object::put_section(txn, state, &subject.key, PROGRESS, &progress, Vec::new())
 }
 
 /// Whether the volume's node may still delete the pool's copy. No other node may recall the volume
@@ -293,7 +355,7 @@ pub(super) fn reassign(
 }
 
 /// The next step of a volume's archive, if one is due.
-pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<Txn>> {
+pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Result<Option<Txn>> {
     let Some(archive) = &volume.status.archive else { return Ok(None) };
     let (subject, mut txn) = (Subject::new(state, volume)?, Txn::new());
     let step = volume.status.archive_report().map(|progress| progress.step);
@@ -309,19 +371,28 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<T
             subject.put(&mut txn, archive, ArchivePhase::Discarding)?;
         }
         (ArchivePhase::Archived, Some(ArchiveStep::Released)) if is_wanted => {
-            subject.recall(&mut txn, archive)?;
+            subject.recall(&mut txn, archive, None)?;
         }
         (ArchivePhase::Recalling, _) if volume.status.restoring.is_none() => {
-            subject.put(&mut txn, archive, ArchivePhase::Discarding)?;
+            // The damaged archive may still be repaired from a replica.
+            if has_lost_data(state, &subject.key, volume) {
+                mark_data_kept(state, &mut txn, Some(subject.project.uid), &archive.key, now)?;
+                subject.forget(&mut txn);
+            } else {
+                subject.put(&mut txn, archive, ArchivePhase::Discarding)?;
+            }
         }
-        (ArchivePhase::Discarding, Some(ArchiveStep::Discarded)) => {
-            let section = key::section(&subject.key, ARCHIVE);
-            require_unchanged_record(&mut txn, state, &section);
-            txn.deletes.push(Key::from(section));
-        }
+        (ArchivePhase::Discarding, Some(ArchiveStep::Discarded)) => subject.forget(&mut txn),
         _ => return Ok(None),
     }
     Ok(Some(txn))
+}
+
+/// Whether the current recall, and not an earlier restore, has skipped damaged data.
+fn has_lost_data(state: &Snapshot, volume_key: &str, volume: &Object<Volume>) -> bool {
+    let revision = |name| state.get(&key::section(volume_key, name)).map(|record| record.revision);
+    volume.status.lost.as_ref().is_some_and(|lost| lost.size.0 > 0)
+        && revision(LOST) > revision(ARCHIVE)
 }
 
 /// Evaluates the task of an archive or a recall.
@@ -336,7 +407,8 @@ pub(crate) fn evaluate_task(task: &Object<Task>, volume: &Object<Volume>) -> Ver
             Some(error) => {
                 let message =
                     format!("volume \"{}\" cannot be recalled: {}", volume.name(), error.message);
-                let hint = "the recall is retried; check the archive with `novacron backup verify`";
+                let hint = "check the archive with `novacron backup verify`; if it is damaged and \
+                            has no replica, recall the rest with --skip-damaged";
                 Verdict::Failed(Error::new(error.code, message).hint(hint))
             }
             None => Verdict::Wait,

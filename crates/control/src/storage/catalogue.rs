@@ -49,7 +49,8 @@ pub(crate) fn resolve_entry(
     let os = os_of(request, &entry, field)?;
     let meta = DraftMeta { name: image.to_string(), ..DraftMeta::default() };
     let pool = Name::new(pool::DEFAULT)?;
-    let spec = ImageSpec { source: ImageSource::Catalogue(entry), sha256: None, pool, os };
+    let spec =
+        ImageSpec { source: ImageSource::Catalogue(entry), sha256: None, format: None, pool, os };
     let (image, _) = image::import(request, txn, Draft { meta, spec })?;
     request.published.imported.push(image);
     Ok(())

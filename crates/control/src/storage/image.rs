@@ -7,7 +7,7 @@ use novacron_model::storage::checksum;
 use novacron_model::storage::image::{ImageSource, ImageSpec, ImageState, ImageStatus};
 use novacron_model::task::Action;
 use novacron_model::{Error, Image, Node, Object, Result, key};
-use novacron_store::version::MORE_IMAGE_FORMATS;
+use novacron_store::version::{MORE_IMAGE_FORMATS, STATED_IMAGE_FORMAT};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -42,6 +42,7 @@ impl Resource for Image {
         let changed = [
             ("spec.source", old.spec.source != new.spec.source),
             ("spec.sha256", old.spec.sha256 != new.spec.sha256),
+            ("spec.format", old.spec.format != new.spec.format),
             ("spec.pool", old.spec.pool != new.spec.pool),
         ];
         if let Some((field, _)) = changed.iter().find(|(_, changed)| *changed) {
@@ -76,6 +77,10 @@ pub(crate) fn import(
     if draft.spec.sha256.as_ref().is_some_and(|sum| sum.len() == checksum::SHA512_DIGITS) {
         let allowed = version::require(request.state, MORE_IMAGE_FORMATS, "a SHA-512 checksum");
         allowed.map_err(|error| error.at("spec.sha256"))?;
+    }
+    if draft.spec.format.is_some() {
+        let allowed = version::require(request.state, STATED_IMAGE_FORMAT, "an image's format");
+        allowed.map_err(|error| error.at("spec.format"))?;
     }
     check(&draft.spec)?;
     let project = request.project_ref()?;

@@ -82,7 +82,7 @@ impl Resource for Pool {
         if !contents.is_empty() {
             let list = display_keys(&contents);
             return Err(Error::conflict(format!("pool \"{name}\" holds {list}"))
-                .hint("delete its volumes and images first"));
+                .hint("move its volumes to another pool; only an empty pool can be deleted"));
         }
         let (key, value) = row(index::POOL, name);
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));

@@ -14,11 +14,14 @@ use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, check_not_deleting, immutable_field,
     project_row, require_unchanged_record,
 };
+use crate::backup::key::mark_data_kept;
 use crate::compute::migration;
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::storage::pending_image::{self, SourceState, is_awaited};
-use crate::storage::{catalogue, storage_placement, unused_volume, volume_copy, volume_move};
+use crate::storage::{
+    catalogue, storage_placement, unused_volume, volume_copy, volume_move, volume_search,
+};
 use crate::{reference, task};
 
 /// Status section that says which VM holds a volume.
@@ -105,6 +108,10 @@ impl Resource for Volume {
         if old.meta.deleting.is_some() {
             let mut admitted = task::find_or_start(request, old, Action::Delete)?;
             if options.force {
+                if let Some(archive) = old.status.needed_archive() {
+                    let (txn, scope) = (&mut admitted.txn, request.scope::<Self>());
+                    mark_data_kept(request.state, txn, scope, &archive.key, request.now)?;
+                }
                 super::archive::abandon(request.state, &mut admitted.txn, old)?;
             }
             return Ok(admitted);
@@ -119,6 +126,10 @@ impl Resource for Volume {
     /// Fills in why the volume has not been created yet.
     fn complete(state: &Snapshot, volume: &mut Object<Self>) {
         let status = &volume.status;
+        if status.is_being_searched() && volume.meta.deleting.is_none() {
+            volume.status.reason = Some(volume_search::describe(state, volume));
+            return;
+        }
         if status.state != VolumeState::Creating {
             return;
         }
@@ -391,6 +402,13 @@ pub(crate) fn plan(state: &Snapshot, volume_key: &str, now: Time) -> Result<Plan
     let Some(volume) = object::by_key::<Volume>(state, volume_key)? else {
         return Ok(Plan::default());
     };
+    if volume.status.search_requested_at.is_some() {
+        let plan = volume_search::plan(state, volume_key, &volume, now)?;
+        let Some(location) = volume.status.location.as_ref().filter(|_| plan.txn.is_none()) else {
+            return Ok(plan);
+        };
+        return Ok(reassign(state, &volume, volume_key, location)?.map_or(plan, Plan::commit));
+    }
     if let Some(moving) = &volume.status.moving {
         let txn = volume_move::plan(state, volume_key, &volume, moving, now)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
@@ -401,7 +419,7 @@ pub(crate) fn plan(state: &Snapshot, volume_key: &str, now: Time) -> Result<Plan
             storage_placement::finalise(state, &volume, volume_key, &volume.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
-    if let Some(txn) = super::archive::plan(state, &volume)? {
+    if let Some(txn) = super::archive::plan(state, &volume, now)? {
         return Ok(Plan::commit(txn));
     }
     if let Some(txn) = crate::backup::restore::finish(state, volume_key, &volume) {

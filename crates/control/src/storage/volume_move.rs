@@ -176,7 +176,7 @@ fn switch_pool(
 }
 
 /// Removes the move's sections and records its outcome in its task.
-fn end_move(
+pub(super) fn end_move(
     state: &Snapshot,
     project: &ProjectRef,
     volume: &Object<Volume>,

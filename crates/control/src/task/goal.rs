@@ -142,6 +142,8 @@ pub(super) fn noun(action: Action) -> &'static str {
         Action::Prune => "prune",
         Action::Scan => "scan",
         Action::Sync => "replication",
+        Action::Repair => "repair",
+        Action::Pin => "change of the pin",
         Action::Run => "run",
         Action::Test => "test",
         Action::Failover => "failover",

@@ -5,13 +5,16 @@ use novacron_model::kind::ProjectDeletion;
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::tenancy::quota::QuotaSubject;
 use novacron_model::tenancy::{organization, project};
-use novacron_model::{Error, KindId, Name, Network, Object, Project, ProjectName, Result, network};
+use novacron_model::{
+    BackupKey, Error, KindId, Name, Network, Object, Project, ProjectName, Result, network,
+};
 use novacron_store::version::MANAGED_NETWORKS;
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
     Admitted, DeleteOptions, Request, Resource, check_not_deleting, display_keys,
 };
+use crate::backup;
 use crate::cluster::member::version;
 use crate::identity::grant;
 use crate::index::{self, row};
@@ -91,7 +94,10 @@ impl Resource for Project {
         if !blockers.is_empty() {
             let list = display_keys(&blockers);
             return Err(Error::conflict(format!("project \"{name}\" still has {list}"))
-                .hint("delete its resources first"));
+                .hint("only an empty project can be deleted"));
+        }
+        for key in object::list::<BackupKey>(request.state, Some(uid)) {
+            backup::key::check_not_only_copy(&key)?;
         }
         let mut txn = Txn::new();
         let (key, value) = row(index::PROJECT, &uid);
@@ -120,8 +126,11 @@ impl Resource for Project {
 
     fn preview_delete(state: &Snapshot, project: &Object<Self>) -> DeletePreview {
         let networks = object::list::<Network>(state, Some(project.meta.uid));
+        let keys = object::list::<BackupKey>(state, Some(project.meta.uid));
+        let networks = networks.iter().map(Object::reference);
         DeletePreview {
-            goes: networks.iter().map(Object::reference).collect(),
+            goes: networks.chain(keys.iter().map(Object::reference)).collect(),
+            warnings: keys.iter().filter_map(backup::key::deletion_warning).collect(),
             ..DeletePreview::default()
         }
     }

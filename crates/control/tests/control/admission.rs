@@ -477,13 +477,13 @@ fn object_in_use_cannot_be_deleted() {
     check(
         world.delete::<Pool>("fast", false),
         &expect![[
-            r#"conflict pool "fast" holds volume "quick"; delete its volumes and images first"#
+            r#"conflict pool "fast" holds volume "quick"; move its volumes to another pool; only an empty pool can be deleted"#
         ]],
     );
     check(
         world.delete::<Network>("lan", false),
         &expect![[
-            r#"conflict network "lan" is used by VM "lanny"; delete them or move their NICs first"#
+            r#"conflict network "lan" is used by VM "lanny"; move their NICs to another network first"#
         ]],
     );
     check(
@@ -519,7 +519,9 @@ fn only_an_empty_project_can_be_deleted() {
     world.project_name = "default";
     check(
         world.delete::<Project>("team", false),
-        &expect![[r#"conflict project "team" still has VM "web"; delete its resources first"#]],
+        &expect![[
+            r#"conflict project "team" still has VM "web"; only an empty project can be deleted"#
+        ]],
     );
     world.create::<Project>("empty", json!({})).unwrap();
     let records = |world: &World, uid: uuid::Uuid| {

@@ -4,6 +4,7 @@ use novacron_control::backup::secrets;
 use novacron_control::compute::vm;
 use novacron_control::storage::archive;
 use novacron_model::backup::job::LISTED;
+use novacron_model::storage::archive::RecallRequest;
 use novacron_model::storage::archive::{ArchivePhase, ArchiveRequest, PROGRESS};
 use novacron_model::storage::volume::VolumeState;
 use novacron_model::{
@@ -133,7 +134,7 @@ fn an_archived_volume_outlives_the_node_of_its_local_pool() {
     assert_eq!(world.get::<Volume>(VOLUME).status.location.unwrap().node.as_str(), "n2");
 
     let volume = world.get::<Volume>(VOLUME);
-    world.submit(|request| archive::recall(request, &volume)).unwrap();
+    world.submit(|request| archive::recall(request, &volume, RecallRequest::default())).unwrap();
     let refused = world.set::<Volume>(VOLUME, &json!({"size": 2_u64 << 30}));
     assert!(error_text(refused).contains("restored from its archive in repository \"vault\""));
 }

@@ -7,7 +7,8 @@ use novacron_control::{Resource, plan_object};
 use novacron_model::backup::job::BackupOperation;
 use novacron_model::backup::{DEFINITION, VmDefinition};
 use novacron_model::{
-    Backup, BackupJob, BackupKey, BootTest, Error, Kind, Node, Object, Repository, Time, Vm, key,
+    Backup, BackupJob, BackupKey, BootTest, Error, Kind, Node, Object, Repository, Time, Vm,
+    Volume, key,
 };
 use novacron_store::Key;
 use serde_json::{Value, json};
@@ -126,7 +127,8 @@ impl Site {
     }
 
     fn backup_data(&self, backup: &Object<Backup>, vm: &Object<Vm>) -> Value {
-        let disk = json!({"name": "root", "volume_uid": vm.meta.uid, "size": 1 << 30,
+        let volume = self.world.get::<Volume>(vm.spec.disks[0].volume.as_ref().unwrap().as_str());
+        let disk = json!({"name": "root", "volume_uid": volume.meta.uid, "size": 1 << 30,
             "format": "qcow2", "pool": "default"});
         json!({"id": backup.meta.uid, "vm_uid": vm.meta.uid, "taken": self.world.now,
             "consistency": "crash", "disks": [disk], "read": 0, "stored": 1 << 20,

@@ -36,7 +36,12 @@ fn start(world: &mut World) {
 
 fn clone(world: &mut World, name: &str, snapshot: Option<&str>) -> Result<Option<Uuid>, Error> {
     let snapshot = snapshot.map(|name| Name::new(name).unwrap());
-    let body = CloneRequest { name: Name::new(name).unwrap(), snapshot, run: Run::Stopped };
+    let body = CloneRequest {
+        name: Name::new(name).unwrap(),
+        snapshot,
+        run: Run::Stopped,
+        no_labels: false,
+    };
     world.vm_action("web", |request, vm| vm::clone(request, vm, &body))
 }
 
@@ -256,7 +261,12 @@ fn a_raw_disk_of_a_running_vm_is_not_cloned() {
     let disks = json!([{"name": "a", "volume": "spare"}]);
     world.create::<Vm>("flat", json!({"disks": disks, "run": "running"})).unwrap();
     world.run();
-    let body = CloneRequest { name: Name::new("x").unwrap(), snapshot: None, run: Run::Stopped };
+    let body = CloneRequest {
+        name: Name::new("x").unwrap(),
+        snapshot: None,
+        run: Run::Stopped,
+        no_labels: false,
+    };
     let refused = world.vm_action("flat", |request, vm| vm::clone(request, vm, &body));
     check(
         refused,
@@ -396,7 +406,12 @@ fn a_schedule_keeps_the_snapshot_that_is_being_copied() {
 #[test]
 fn clone_can_start_running() {
     let mut world = world();
-    let body = CloneRequest { name: Name::new("web2").unwrap(), snapshot: None, run: Run::Running };
+    let body = CloneRequest {
+        name: Name::new("web2").unwrap(),
+        snapshot: None,
+        run: Run::Running,
+        no_labels: false,
+    };
     let task = world.vm_action("web", |request, vm| vm::clone(request, vm, &body)).unwrap();
     world.run_event_driven();
     assert_eq!(world.outcome(task), "succeeded");

@@ -96,7 +96,10 @@ fn a_later_step_waits_for_the_earlier_one_and_a_cancelled_test_leaves_nothing() 
 #[test]
 fn a_test_finds_the_network_that_a_failover_would_lack() {
     let mut site = site();
-    site.world.delete::<Network>("standby", false).unwrap();
+    assert!(error_text(site.world.delete::<Network>("standby", false)).contains("DR plan"));
+    // Release 0.2.0 allowed the deletion.
+    let deletion = novacron_store::Txn::new().delete(site.world.key::<Network>("standby"));
+    site.world.commit(&deletion).unwrap();
     site.settle();
     let outcome = run(&mut site, DrMode::Test);
     assert!(outcome.contains("2 of 2 VMs") && outcome.contains("\"standby\""), "{outcome}");

@@ -208,7 +208,7 @@ impl World {
             published: control::storage::catalogue::Published::default(),
         };
         let mut admitted = admit(&mut request)?;
-        control::tenancy::quota::charge(&state, &mut admitted.txn, now)?;
+        control::admission::finalize(&state, &mut admitted.txn, now)?;
         Ok(admitted)
     }
 

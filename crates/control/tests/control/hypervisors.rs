@@ -214,3 +214,18 @@ fn hosts_take_no_local_vms_and_leave_with_their_hypervisor() {
     world.delete::<Hypervisor>("vc", false).unwrap();
     assert_eq!((world.list::<Node>().len(), world.list::<DiscoveredVm>().len()), (1, 0));
 }
+
+#[test]
+fn one_vm_cannot_be_adopted_twice_at_once() {
+    let mut world = Fixture::new().world;
+    let body = serde_json::from_value(json!({"vm": "db", "project": "default"})).unwrap();
+    world.submit(|request| remote::release(request, "vc", &body)).unwrap();
+    world.run_planners();
+    let [first, second] = ["one", "two"].map(|name| {
+        let body = json!({"vm": "DB", "project": "default", "name": name});
+        let body = serde_json::from_value(body).unwrap();
+        world.admit(|request| remote::adopt(request, "vc", &body)).unwrap()
+    });
+    world.commit(&first.txn).unwrap();
+    assert!(world.commit(&second.txn).is_err());
+}

@@ -39,6 +39,7 @@ mod profiles;
 mod properties;
 mod providers;
 mod quotas;
+mod references;
 mod rename;
 mod scaling_groups;
 mod scaling_policies;

@@ -57,7 +57,9 @@ fn a_bridge_forwards_no_ports() {
     world.create::<Vm>("web", json!({"nics": [{}, {"network": "lan"}]})).unwrap();
     refused(
         world.delete::<Network>("lan", false),
-        &expect![[r#": network "lan" is used by VM "web"; delete them or move their NICs first"#]],
+        &expect![[
+            r#": network "lan" is used by VM "web"; move their NICs to another network first"#
+        ]],
     );
 }
 

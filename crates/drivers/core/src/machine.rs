@@ -20,6 +20,8 @@ use crate::Container;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
     pub uid: Uuid,
+    /// The system UUID that the guest sees, if it is not `uid`.
+    pub smbios_uuid: Option<Uuid>,
     /// Used only for the process title and the guest's DMI data.
     pub name: String,
     pub epoch: u64,

@@ -155,7 +155,7 @@ impl Args {
     fn identity(&mut self, machine: &Machine, context: &LaunchContext<'_>) -> Result<()> {
         let name = escape_commas(&printable(&machine.name));
         self.option("-name", format!("guest={name},process=vm-{name}"));
-        self.option("-uuid", machine.uid.to_string());
+        self.option("-uuid", machine.smbios_uuid.unwrap_or(machine.uid).to_string());
         self.arg("-nodefaults");
         self.arg("-no-user-config");
         // Keep the process alive after shutdown; otherwise the reason would be lost with it.

@@ -88,6 +88,7 @@ impl Fixture for Dom0 {
             tpm: false,
             paused: false,
             incoming: false,
+            smbios_uuid: None,
             slots: None,
         }
     }

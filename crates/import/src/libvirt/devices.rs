@@ -63,6 +63,8 @@ fn drive(slot: &str, disk: &Element, devices: &Element, vm: &mut Definition) -> 
                 )));
             }
             vm.add_disk(slot, &controller(slot, disk, devices), Some(source), None);
+            let is_device = disk.attribute_of("source", "dev").is_some();
+            vm.set_disk_format(disk.attribute_of("driver", "type").or(is_device.then_some("raw")));
             if disk.child("backingStore").is_some_and(|store| store.child("source").is_some()) {
                 vm.changed(
                     slot,

@@ -269,6 +269,9 @@ fn add_disk(
     }
     let name = href(package, reference).ok_or_else(|| unusable("names an unknown file"))?;
     vm.add_disk(slot, controller, Some(inside_package(name)?), size);
+    let is_compressed = file.is_some_and(|file| file.attribute("compression") == Some("gzip"));
+    let is_raw = name.rsplit('.').next().is_some_and(|end| end.eq_ignore_ascii_case("raw"));
+    vm.set_disk_format((is_compressed && is_raw).then_some("raw_compressed"));
     Ok(())
 }
 

@@ -16,8 +16,8 @@ use uuid::Uuid;
 use super::policy::{ScalingDecision, ScalingPolicy, seconds};
 use super::template::TemplateRef;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    VerbResponse, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -48,6 +48,10 @@ impl Kind for ScalingGroup {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[
+            Reference::new("template", KindId::Template, OnDelete::ByAdmission),
+            Reference::new("load_balancer", KindId::LoadBalancer, OnDelete::Restrict),
+        ],
         agent: AgentWork::None,
     };
     type Spec = ScalingGroupSpec;

@@ -8,8 +8,8 @@ use utoipa::ToSchema;
 
 use crate::compute::vm::VmSpec;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -33,6 +33,18 @@ impl Kind for Template {
         redaction: Redaction::CloudInit,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[
+            Reference::new("vm.image", KindId::Image, OnDelete::ByAdmission),
+            Reference::new("vm.cdroms.image", KindId::Image, OnDelete::Restrict),
+            Reference::new("vm.devices.class", KindId::DeviceClass, OnDelete::Restrict),
+            Reference::new("vm.groups", KindId::Group, OnDelete::Restrict),
+            Reference::new("vm.nics.network", KindId::Network, OnDelete::ByAdmission),
+            Reference::new("vm.nics.security_groups", KindId::SecurityGroup, OnDelete::Restrict),
+            Reference::new("vm.disks.image", KindId::Image, OnDelete::Restrict),
+            Reference::new("vm.disks.pool", KindId::Pool, OnDelete::Restrict),
+            Reference::new("vm.profile", KindId::Profile, OnDelete::Restrict),
+            Reference::new("from.vm", KindId::Vm, OnDelete::Keep),
+        ],
         agent: AgentWork::None,
     };
     type Spec = TemplateSpec;

@@ -6,8 +6,8 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -36,6 +36,10 @@ impl Kind for BootTest {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Cascades,
+        references: &[
+            Reference::new("backup", KindId::Backup, OnDelete::Keep),
+            Reference::new("plan", KindId::DrPlan, OnDelete::Keep),
+        ],
         agent: AgentWork::BackupActor,
     };
     type Spec = BootTestSpec;

@@ -6,8 +6,8 @@ use uuid::Uuid;
 
 use super::restore::NetworkMapping;
 use crate::kind::{
-    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    VerbResponse, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Body, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -30,6 +30,12 @@ impl Kind for DrPlan {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[
+            Reference::new("repository", KindId::Repository, OnDelete::ByAdmission),
+            Reference::new("vms.name", KindId::Vm, OnDelete::Keep),
+            Reference::new("pool", KindId::Pool, OnDelete::Restrict),
+            Reference::new("networks.to", KindId::Network, OnDelete::Restrict),
+        ],
         agent: AgentWork::None,
     };
     type Spec = DrPlanSpec;
@@ -169,7 +175,7 @@ pub struct DrReadiness {
     pub scan_error: Option<String>,
     pub vms: Vec<RecoveryPoint>,
     /// The oldest of the VMs' newest backups; its age is the current RPO. Absent while a VM has no
-    /// backup.
+    /// backup, or its newest one is dated in the future.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_point: Option<Time>,
     pub rpo_missed: bool,
@@ -184,6 +190,10 @@ impl DrReadiness {
         let oldest = self.vms.iter().min_by_key(|point| point.taken)?;
         match oldest.taken {
             None => Some(format!("VM \"{}\" has no backup in the repository", oldest.vm)),
+            Some(_) if self.recovery_point.is_none() => {
+                let vm = &self.vms.iter().max_by_key(|point| point.taken)?.vm;
+                Some(format!("the newest backup of VM \"{vm}\" is dated in the future"))
+            }
             Some(_) if self.rpo_missed => {
                 Some(format!("the newest backup of VM \"{}\" misses the RPO target", oldest.vm))
             }

@@ -10,8 +10,8 @@ use uuid::Uuid;
 use super::{BackupData, BackupSpec, VmDefinition};
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -43,6 +43,12 @@ impl Kind for BackupJob {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Cascades,
+        references: &[
+            Reference::new("repository", KindId::Repository, OnDelete::Keep),
+            Reference::new("from", KindId::Repository, OnDelete::Keep),
+            Reference::new("keys", KindId::BackupKey, OnDelete::Keep),
+            Reference::new("backup", KindId::Backup, OnDelete::Keep),
+        ],
         agent: AgentWork::BackupActor,
     };
     type Spec = BackupJobSpec;
@@ -62,7 +68,7 @@ impl Kind for BackupJob {
 pub struct BackupJobSpec {
     pub operation: BackupOperation,
     pub repository: Name,
-    /// For `verify`: the only backup to verify. If absent, all data is verified.
+    /// For `verify` and `repair`: the only backup to work on. If absent, all data is read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Name>,
     /// The keys whose data the job covers. Defaults to all keys of the project.
@@ -72,10 +78,14 @@ pub struct BackupJobSpec {
     /// For `prune`: how long unused data is kept after a prune has marked it. Defaults to an hour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<Seconds>,
-    /// For `verify` and `sync`: transfer limit in bytes per second.
+    /// For `prune`: go on although the repository lists no backup at all, and does not record that
+    /// they were deleted. Releases up to 0.2.0 did not record that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_empty: bool,
+    /// For `verify`, `sync` and `repair`: transfer limit in bytes per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bytes>,
-    /// For `sync`: the repository to copy from.
+    /// For `sync` and `repair`: the repository to copy from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Name>,
     /// For `sync`: copy only the backups that were created with all these labels.
@@ -92,6 +102,7 @@ impl BackupJobSpec {
             backup: None,
             keys: Vec::new(),
             grace: None,
+            allow_empty: false,
             bandwidth: None,
             from: None,
             selector: BTreeMap::new(),
@@ -108,8 +119,11 @@ pub enum BackupOperation {
     Prune,
     /// Adds the repository's backups that the project does not list yet.
     Scan,
-    /// Copies the backups that the repository lacks from another one, then scans it.
+    /// Copies the backups that the repository lacks from another one, repairs those that are known
+    /// to be damaged, then scans it.
     Sync,
+    /// Verifies, and replaces what is damaged or missing with data from another repository.
+    Repair,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -170,6 +184,12 @@ pub struct BackupJobResult {
     /// Added to the repository by `sync`.
     #[serde(default)]
     pub stored: Bytes,
+    /// The ids of the backups that `sync` or `repair` made intact again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub repaired_backups: Vec<Uuid>,
+    /// The ids of the project's backups and archives that `scan` did not find.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_backups: Vec<Uuid>,
 }
 
 impl BackupJobResult {
@@ -185,6 +205,17 @@ pub struct FoundBackup {
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
     pub spec: BackupSpec,
-    pub data: BackupData,
-    pub definition: VmDefinition,
+    /// Absent if its manifest is damaged. `name` is then its id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<BackupData>,
+    /// Also absent for an archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<VmDefinition>,
+}
+
+impl FoundBackup {
+    /// Its id in the repository.
+    pub fn id(&self) -> Option<Uuid> {
+        self.data.as_ref().map(|data| data.id).or_else(|| self.name.as_str().parse().ok())
+    }
 }

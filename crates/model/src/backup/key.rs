@@ -32,6 +32,7 @@ impl Kind for BackupKey {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Cascades,
+        references: &[],
         agent: AgentWork::None,
     };
     type Spec = BackupKeySpec;
@@ -57,6 +58,10 @@ pub struct BackupKeyStatus {
     /// are lost with the cluster. Writer: admission.
     #[serde(default)]
     pub exported: Option<crate::units::Time>,
+    /// When a backup or an archive under this key was last removed from the project but left in its
+    /// repository. Writer: admission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_kept_at: Option<crate::units::Time>,
 }
 
 /// Response of `export`.

@@ -10,8 +10,8 @@ use uuid::Uuid;
 use super::retention::BackupRetention;
 use super::schedule::BackupSchedule;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    VerbResponse, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -19,6 +19,8 @@ use crate::units::{Bytes, Seconds, Time};
 
 /// The label that names a backup's policy. A backup without it never expires.
 pub const LABEL: &str = "novacron/backup-policy";
+/// The label with the UID of that policy, which sets it apart from others of the same name.
+pub const UID_LABEL: &str = "novacron/backup-policy-uid";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackupPolicy;
@@ -37,6 +39,11 @@ impl Kind for BackupPolicy {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[
+            Reference::new("repository", KindId::Repository, OnDelete::ByAdmission),
+            Reference::new("replicate_to", KindId::Repository, OnDelete::ByAdmission),
+            Reference::new("key", KindId::BackupKey, OnDelete::ByAdmission),
+        ],
         agent: AgentWork::None,
     };
     type Spec = BackupPolicySpec;
@@ -61,7 +68,21 @@ impl Kind for BackupPolicy {
     }
 }
 
-const VERBS: &[Verb] = &[Verb::new("run", "Runs the policy now.", None, VerbResponse::Task)];
+const VERBS: &[Verb] = &[
+    Verb::new("run", "Runs the policy now.", None, VerbResponse::Task),
+    Verb::new(
+        "prune",
+        "Deletes the expired backups now and prunes, without a new backup.",
+        None,
+        VerbResponse::Task,
+    ),
+    Verb::new(
+        "preview-prune",
+        "Lists the policy's backups with the rules that keep each. Changes nothing.",
+        None,
+        VerbResponse::PrunePreview,
+    ),
+];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupPolicySpec {
@@ -77,6 +98,10 @@ pub struct BackupPolicySpec {
     /// Applies to each VM in each of the two repositories.
     #[serde(default)]
     pub keep: BackupRetention,
+    /// The disks with these names are left out of every VM.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub exclude_disks: Vec<Name>,
     /// A second repository that receives a copy of each backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicate_to: Option<Name>,
@@ -144,6 +169,9 @@ pub struct BackupPolicyStatus {
     pub run: Option<PolicyRun>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run: Option<PolicyRun>,
+    /// The last run that `prune` started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_prune: Option<PolicyRun>,
     #[serde(default)]
     pub maintenance: PolicyMaintenance,
 }
@@ -226,6 +254,28 @@ pub struct PolicyRun {
     /// The first 20 failures.
     #[serde(default)]
     pub errors: Vec<String>,
+    /// The run began at the step `expire`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub prune_only: bool,
+}
+
+/// Response of `preview-prune`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PrunePreview {
+    /// By repository and VM, newest first.
+    pub backups: Vec<RetentionDecision>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RetentionDecision {
+    pub backup: Name,
+    pub vm: Name,
+    pub repository: Name,
+    /// Absent for a failed backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taken_at: Option<Time>,
+    /// The rules and other reasons that keep it. Without any, it expires.
+    pub kept_by: Vec<String>,
 }
 
 /// The steps of a run, in order. A failed step does not stop the later ones.

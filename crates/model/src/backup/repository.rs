@@ -3,12 +3,13 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::s3_url::S3Url;
 use crate::error::{Error, Result};
 use crate::kind::{
     AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
     WriteCheck,
 };
-use crate::meta::{Kind, Meta, Scope};
+use crate::meta::{Kind, Meta, Object, Scope};
 use crate::name::Name;
 use crate::secret::Secret;
 use crate::storage::volume::Location;
@@ -38,6 +39,7 @@ impl Kind for Repository {
         }),
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[],
         agent: AgentWork::BackupActor,
     };
     type Spec = RepositorySpec;
@@ -65,49 +67,35 @@ pub struct RepositorySpec {
     pub path: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3Bucket>,
+    /// Accepts the storage with this ID, of 32 hexadecimal digits, at the location. Storage without
+    /// an ID gets it. It is removed once a check has stored it in `status.check.id`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct S3Bucket {
-    /// `https://HOST[:PORT]/BUCKET[/PREFIX]`, or the same with `http`.
+    /// `https://HOST[:PORT]/BUCKET[/PREFIX]`, the same with `http`, a URL with the bucket in its
+    /// host name, or `s3://BUCKET[/PREFIX]` for AWS.
     pub url: String,
-    /// Defaults to `us-east-1`.
+    /// Defaults to the region in the host name of a well-known provider, or else to `us-east-1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     pub access_key_id: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_access_key: Option<Secret>,
+    /// The first label of the host name is the bucket. Detected for well-known providers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub virtual_hosted: bool,
+    /// PEM certificates of CAs to trust in addition to the system's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_length = 65536)]
+    pub ca: Option<String>,
 }
 
-/// The parts of [`S3Bucket::url`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct S3Url<'a> {
-    pub endpoint: &'a str,
-    pub bucket: &'a str,
-    pub prefix: &'a str,
-}
-
-impl<'a> S3Url<'a> {
-    pub fn parse(url: &'a str) -> Result<Self> {
-        let invalid = || {
-            let message = "the S3 URL must have the form https://HOST[:PORT]/BUCKET[/PREFIX]";
-            Error::invalid("spec.s3.url", message)
-                .hint("such as https://s3.eu-west-1.amazonaws.com/backups/novacron")
-        };
-        let only = |text: &str, extra: &str| {
-            text.chars().all(|c| c.is_ascii_alphanumeric() || extra.contains(c))
-        };
-        let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
-        let (host, path) = rest.and_then(|rest| rest.split_once('/')).ok_or_else(invalid)?;
-        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
-        let is_valid = url.len() <= 1024
-            && !host.is_empty()
-            && !bucket.is_empty()
-            && only(host, ".-_:[]")
-            && only(path, ".-_/")
-            && !path.split('/').any(|part| part == "." || part == "..");
-        let endpoint = &url[..url.len() - path.len() - 1];
-        is_valid.then_some(Self { endpoint, bucket, prefix }).ok_or_else(invalid)
+impl S3Bucket {
+    pub fn parse_url(&self) -> Result<S3Url> {
+        S3Url::parse(&self.url, self.region.as_deref(), self.virtual_hosted)
     }
 }
 
@@ -150,23 +138,17 @@ pub struct RepositoryCheck {
     /// The time of the last successful check. A repository that has one is never initialized again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub succeeded_at: Option<Time>,
+    /// The ID that the storage had at the last successful check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
 }
 
 /// How often a ready repository is checked.
 pub const CHECK_INTERVAL: Seconds = Seconds(600);
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_s3_url_names_endpoint_bucket_and_prefix() {
-        let parts = S3Url { endpoint: "http://[::1]:9000", bucket: "b", prefix: "x/y" };
-        assert_eq!(S3Url::parse("http://[::1]:9000/b/x/y"), Ok(parts));
-        assert_eq!(S3Url::parse("https://host/b").unwrap().prefix, "");
-        for url in ["s3://b/x", "https://host", "https://host/", "https://u:p@h/b", "http://h/b/.."]
-        {
-            assert!(S3Url::parse(url).is_err(), "{url}");
-        }
+impl Object<Repository> {
+    /// The ID that the storage must have, once one is known.
+    pub fn expected_id(&self) -> Option<&str> {
+        self.spec.id.as_deref().or_else(|| self.status.check.as_ref()?.id.as_deref())
     }
 }

@@ -47,6 +47,16 @@ pub struct BackupRestoreRequest {
     /// to the guest's own reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bytes>,
+    /// Give the new VM the original's MAC addresses, SMBIOS UUID and cloud-init instance ID. The
+    /// original must be gone.
+    #[serde(default)]
+    pub keep_identity: bool,
+    /// Give the new VM none of the original's labels, so that no selector matches it.
+    #[serde(default)]
+    pub no_labels: bool,
+    /// Write zeros in place of damaged data. Each new volume lists them in `status.lost`.
+    #[serde(default)]
+    pub skip_damaged: bool,
 }
 
 /// Body of `attach` of a backup.
@@ -91,6 +101,46 @@ pub struct VolumeRestore {
     /// In bytes per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bytes>,
+    /// Damaged data reads as zeros.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_damaged: bool,
+}
+
+/// The status section with the [`LostData`].
+pub const LOST: &str = "lost";
+
+/// The damaged data that a restore replaced with zeros.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LostData {
+    /// The restore's [`VolumeRestore::request`].
+    pub request: Uuid,
+    /// The size of all lost ranges; zero if nothing was damaged.
+    pub size: Bytes,
+    /// The first 1,000 ranges.
+    pub ranges: Vec<LostRange>,
+    /// The VM's UEFI variables and TPM state were damaged, and start empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub firmware_state: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LostRange {
+    pub offset: Bytes,
+    pub length: Bytes,
+}
+
+impl LostData {
+    const RANGES_MAX: usize = 1000;
+
+    pub fn new(request: Uuid, lost: &[std::ops::Range<u64>]) -> Self {
+        let ranges = lost.iter().map(|range| LostRange {
+            offset: Bytes(range.start),
+            length: Bytes(range.end - range.start),
+        });
+        let size = Bytes(ranges.clone().map(|range| range.length.0).sum());
+        let ranges = ranges.take(Self::RANGES_MAX).collect();
+        Self { request, size, ranges, firmware_state: false }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,6 +1,6 @@
 //! Which backups of one VM a policy keeps.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Zoned;
 use serde::{Deserialize, Serialize};
@@ -59,26 +59,30 @@ impl BackupRetention {
         Err(Error::invalid(format!("spec.keep.{name}"), message))
     }
 
-    /// The times to keep among those of one VM's backups. A time after `now` comes from a wrong
-    /// clock: it is kept, and does not displace a real backup.
+    /// The times to keep among those of one VM's backups, each with the names of its rules. A time
+    /// after `now` comes from a wrong clock: it is kept, and does not displace a real backup.
     pub fn select(
         &self,
         schedule: &BackupSchedule,
         times: &BTreeSet<Time>,
         now: Time,
-    ) -> Result<BTreeSet<Time>> {
+    ) -> Result<BTreeMap<Time, Vec<&'static str>>> {
         if *self == Self::default() {
-            return Ok(times.clone());
+            return Ok(times.iter().map(|time| (*time, vec!["no retention rule"])).collect());
         }
         let zone = schedule.zone()?;
-        let mut kept: BTreeSet<Time> = times.iter().copied().filter(|time| *time > now).collect();
+        let future = times.iter().filter(|time| **time > now);
+        let mut kept: BTreeMap<Time, Vec<&str>> =
+            future.map(|time| (*time, vec!["dated in the future"])).collect();
         let past: Vec<(Time, Zoned)> =
             times.range(..=now).rev().map(|time| (*time, zoned(*time, &zone))).collect();
-        for (_, count, format) in self.rules() {
+        for (rule, count, format) in self.rules() {
             let mut periods = BTreeSet::new();
             let newest =
                 past.iter().filter(|(_, local)| periods.insert(local.strftime(format).to_string()));
-            kept.extend(newest.take(count as usize).map(|(time, _)| *time));
+            for (time, _) in newest.take(count as usize) {
+                kept.entry(*time).or_default().push(rule);
+            }
         }
         Ok(kept)
     }
@@ -107,8 +111,9 @@ mod tests {
             let now = Time(start.0 + day * DAY);
             all.insert(now);
             kept.insert(now);
-            kept = keep.select(&schedule, &kept, now).unwrap();
-            assert_eq!(kept, keep.select(&schedule, &all, now).unwrap());
+            let selected = keep.select(&schedule, &kept, now).unwrap();
+            assert_eq!(selected, keep.select(&schedule, &all, now).unwrap());
+            kept = selected.into_keys().collect();
         }
         // The ISO week 2026-53 ends on January 3.
         let expected =
@@ -131,6 +136,8 @@ mod tests {
         let keep = BackupRetention { daily: 2, ..Default::default() };
         let times = ["2020-01-01T00:00:00Z", "2020-01-02T00:00:00Z", "2099-01-01T00:00:00Z"];
         let (times, now) = (times.map(time).into(), time("2026-01-01T00:00:00Z"));
-        assert_eq!(keep.select(&BackupSchedule::default(), &times, now).unwrap(), times);
+        let kept = keep.select(&BackupSchedule::default(), &times, now).unwrap();
+        let rules: Vec<_> = kept.into_values().collect();
+        assert_eq!(rules, [["daily"], ["daily"], ["dated in the future"]]);
     }
 }

@@ -34,6 +34,7 @@ impl Kind for JoinToken {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[],
         agent: AgentWork::None,
     };
     type Spec = JoinTokenSpec;

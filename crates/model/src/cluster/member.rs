@@ -31,6 +31,7 @@ impl Kind for Member {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[],
         agent: AgentWork::None,
     };
     type Spec = MemberSpec;

@@ -13,8 +13,8 @@ use super::driver::Driver;
 use crate::cluster::node::NodeState;
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    VerbResponse, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Body, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -43,6 +43,7 @@ impl Kind for Hypervisor {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[Reference::new("projects", KindId::Project, OnDelete::Detach)],
         agent: AgentWork::None,
     };
     type Spec = HypervisorSpec;

@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 use super::vm::{DiskBus, NicModel, VmSpec};
 use crate::error::Error;
 use crate::name::Name;
+use crate::storage::image::ImageFormat;
 use crate::units::Bytes;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -87,6 +88,10 @@ pub struct ImportDisk {
     /// Absent if the definition does not state it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Bytes>,
+    /// The format of `file`; absent if the definition does not state it. Set it as the `format` of
+    /// the disk's image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<ImageFormat>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

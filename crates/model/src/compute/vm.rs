@@ -22,8 +22,8 @@ use crate::compute::driver::{Capability, Driver};
 use crate::compute::host_device::{AssignedDevice, DeviceRequest};
 use crate::compute::profile::ProfileSpec;
 use crate::kind::{
-    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    VerbResponse, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Body, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -91,6 +91,17 @@ impl Kind for Vm {
         redaction: Redaction::CloudInit,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[
+            Reference::new("image", KindId::Image, OnDelete::ByAdmission),
+            Reference::new("cdroms.image", KindId::Image, OnDelete::ByAdmission),
+            Reference::new("devices.class", KindId::DeviceClass, OnDelete::ByAdmission),
+            Reference::new("groups", KindId::Group, OnDelete::ByAdmission),
+            Reference::new("nics.network", KindId::Network, OnDelete::ByAdmission),
+            Reference::new("nics.security_groups", KindId::SecurityGroup, OnDelete::ByAdmission),
+            Reference::new("disks.volume", KindId::Volume, OnDelete::ByAdmission),
+            Reference::new("remote.hypervisor", KindId::Hypervisor, OnDelete::ByAdmission),
+            Reference::new("profile", KindId::Profile, OnDelete::Keep),
+        ],
         agent: AgentWork::VmActor,
     };
     type Spec = VmSpec;
@@ -242,6 +253,10 @@ pub struct VmSpec {
     pub preset: Preset,
     #[serde(default)]
     pub firmware: Firmware,
+    /// The system UUID that the guest sees, which is also its cloud-init instance ID. Defaults to
+    /// the VM's UID. It cannot be changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub smbios_uuid: Option<uuid::Uuid>,
     /// Adds a TPM 2.0, emulated by swtpm.
     #[serde(default)]
     pub tpm: bool,
@@ -302,6 +317,7 @@ impl Default for VmSpec {
             restart_order: 0,
             preset: Preset::default(),
             firmware: Firmware::default(),
+            smbios_uuid: None,
             tpm: false,
             cdroms: Vec::new(),
             devices: Vec::new(),

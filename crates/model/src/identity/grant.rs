@@ -5,8 +5,8 @@ use utoipa::ToSchema;
 
 use crate::identity::user::UserRef;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, TenantKind,
-    Visibility, WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, TenantKind, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, NameRule, Scope};
 use crate::name::Name;
@@ -37,6 +37,12 @@ impl Kind for Grant {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[
+            Reference::new("user.name", KindId::User, OnDelete::ByAdmission),
+            Reference::new("role", KindId::Role, OnDelete::ByAdmission),
+            Reference::new("organization", KindId::Organization, OnDelete::ByAdmission),
+            Reference::new("project", KindId::Project, OnDelete::ByAdmission),
+        ],
         agent: AgentWork::None,
     };
     type Spec = GrantSpec;

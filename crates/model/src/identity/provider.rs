@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Scope};
 use crate::name::Name;
@@ -42,6 +42,12 @@ impl Kind for Provider {
         // A provider can assert any identity.
         write_check: WriteCheck::SystemAdmin,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[
+            Reference::new("organization", KindId::Organization, OnDelete::ByAdmission),
+            Reference::new("roles.role", KindId::Role, OnDelete::ByAdmission),
+            Reference::new("roles.organization", KindId::Organization, OnDelete::ByAdmission),
+            Reference::new("roles.project", KindId::Project, OnDelete::ByAdmission),
+        ],
         agent: AgentWork::None,
     };
     type Spec = ProviderSpec;

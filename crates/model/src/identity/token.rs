@@ -6,8 +6,8 @@ use utoipa::ToSchema;
 
 use crate::identity::user::UserRef;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, TenantKind,
-    Visibility, WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, TenantKind, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, NameRule, Scope};
 use crate::name::Name;
@@ -38,6 +38,11 @@ impl Kind for Token {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[
+            Reference::new("user.name", KindId::User, OnDelete::ByAdmission),
+            Reference::new("project", KindId::Project, OnDelete::ByAdmission),
+            Reference::new("role", KindId::Role, OnDelete::Cascade),
+        ],
         agent: AgentWork::None,
     };
     type Spec = TokenSpec;

@@ -10,8 +10,8 @@ use uuid::Uuid;
 use crate::identity::provider::Identity;
 use crate::identity::session::ResetPassword;
 use crate::kind::{
-    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction,
-    TenantKind, Verb, VerbResponse, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Body, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, TenantKind, Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Scope};
 use crate::name::Name;
@@ -34,6 +34,7 @@ impl Kind for User {
         redaction: Redaction::UserDetails,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[Reference::new("organization", KindId::Organization, OnDelete::ByAdmission)],
         agent: AgentWork::None,
     };
     type Spec = UserSpec;

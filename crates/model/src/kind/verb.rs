@@ -67,6 +67,8 @@ pub enum VerbResponse {
     Link,
     /// 200 and a backup key in plain text.
     BackupKey,
+    /// 200 and what a backup policy keeps.
+    PrunePreview,
 }
 
 /// Adds a type's schema and those it refers to.

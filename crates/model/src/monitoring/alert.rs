@@ -35,6 +35,7 @@ impl Kind for Alert {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Cascades,
+        references: &[],
         agent: AgentWork::None,
     };
     type Spec = AlertSpec;

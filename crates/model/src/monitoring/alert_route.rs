@@ -38,6 +38,7 @@ impl Kind for AlertRoute {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[],
         agent: AgentWork::None,
     };
     type Spec = AlertRouteSpec;

@@ -30,6 +30,7 @@ impl Kind for AlertRule {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[],
         agent: AgentWork::None,
     };
     type Spec = AlertRuleSpec;

@@ -30,6 +30,7 @@ impl Kind for Silence {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Cascades,
+        references: &[],
         agent: AgentWork::None,
     };
     type Spec = SilenceSpec;

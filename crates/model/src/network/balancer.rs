@@ -24,8 +24,8 @@ pub use target::{TargetSet, TargetState, TargetStatus};
 
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -60,6 +60,11 @@ impl Kind for LoadBalancer {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[
+            Reference::new("backends.network", KindId::Network, OnDelete::Restrict),
+            Reference::new("floating_ip", KindId::FloatingIp, OnDelete::ByAdmission),
+            Reference::new("node", KindId::Node, OnDelete::Keep),
+        ],
         agent: AgentWork::None,
     };
     type Spec = LoadBalancerSpec;

@@ -12,8 +12,8 @@ use uuid::Uuid;
 use crate::compute::vm::Protocol;
 use crate::error::{Error, Result};
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, ObjectRef, Scope};
 use crate::name::Name;
@@ -42,6 +42,11 @@ impl Kind for FloatingIp {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[
+            Reference::new("pool", KindId::AddressPool, OnDelete::ByAdmission),
+            Reference::new("vm", KindId::Vm, OnDelete::Detach),
+            Reference::new("forwards.vm", KindId::Vm, OnDelete::Detach),
+        ],
         agent: AgentWork::None,
     };
     type Spec = FloatingIpSpec;

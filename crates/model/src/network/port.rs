@@ -10,8 +10,8 @@ use uuid::Uuid;
 use super::Cidr;
 use crate::compute::vm::PortForward;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Scope};
 use crate::name::Name;
@@ -36,6 +36,11 @@ impl Kind for Port {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Cascades,
+        references: &[
+            Reference::new("vm", KindId::Vm, OnDelete::ByAdmission),
+            Reference::new("network", KindId::Network, OnDelete::ByAdmission),
+            Reference::new("security_groups", KindId::SecurityGroup, OnDelete::ByAdmission),
+        ],
         agent: AgentWork::None,
     };
     type Spec = PortSpec;

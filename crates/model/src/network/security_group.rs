@@ -9,8 +9,8 @@ use utoipa::ToSchema;
 use super::Cidr;
 use crate::error::{Error, Result};
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Scope};
 use crate::name::Name;
@@ -34,6 +34,7 @@ impl Kind for SecurityGroup {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[Reference::new("rules.group", KindId::SecurityGroup, OnDelete::Restrict)],
         agent: AgentWork::None,
     };
     type Spec = SecurityGroupSpec;

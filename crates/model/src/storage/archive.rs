@@ -9,12 +9,14 @@ use crate::backup::restore::VolumeRestore;
 use crate::error::Error;
 use crate::kind::{Body, Verb, VerbResponse};
 use crate::name::Name;
-use crate::units::Bytes;
+use crate::units::{Bytes, Time};
 
 /// The status section with the [`VolumeArchive`].
 pub const ARCHIVE: &str = "archive";
 /// The status section with the [`ArchiveProgress`].
 pub const PROGRESS: &str = "archive_progress";
+/// The status section with the [`ArchiveVerification`].
+pub const VERIFICATION: &str = "archive_verification";
 /// The name of the only disk of an archive in the repository.
 pub const DISK: &str = "archive";
 
@@ -24,8 +26,21 @@ pub(super) const ARCHIVE_VERB: Verb = Verb::new(
     Some(Body::required::<ArchiveRequest>()),
     VerbResponse::Task,
 );
-pub(super) const RECALL_VERB: Verb =
-    Verb::new("recall", "Moves an archived volume back to its pool.", None, VerbResponse::Task);
+pub(super) const RECALL_VERB: Verb = Verb::new(
+    "recall",
+    "Moves an archived volume back to its pool.",
+    Some(Body::optional::<RecallRequest>()),
+    VerbResponse::Task,
+);
+
+/// Body of `recall` of a volume.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecallRequest {
+    /// Write zeros in place of damaged data, and list them in `status.lost`. A damaged archive
+    /// stays in its repository.
+    #[serde(default)]
+    pub skip_damaged: bool,
+}
 
 /// Body of `archive` of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -82,6 +97,14 @@ pub struct ArchiveProgress {
     pub error: Option<Error>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ArchiveVerification {
+    /// The [`VolumeArchive::id`] of the archive that was read.
+    pub id: Uuid,
+    pub verified_at: Time,
+    pub intact: bool,
+}
+
 /// The last step that the volume's node has completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -112,9 +135,23 @@ impl VolumeStatus {
         let VolumeArchive { repository, phase, .. } = self.archive.as_ref()?;
         match phase {
             ArchivePhase::Uploading => Some(format!("being archived to \"{repository}\"")),
+            ArchivePhase::Archived if self.has_damaged_archive() => {
+                Some(format!("its archive in repository \"{repository}\" is damaged or missing"))
+            }
             ArchivePhase::Archived => Some(format!("stored in repository \"{repository}\"")),
             ArchivePhase::Recalling | ArchivePhase::Discarding => None,
         }
+    }
+
+    /// The archive, while it is the only complete copy of the data.
+    pub fn needed_archive(&self) -> Option<&VolumeArchive> {
+        let archive = self.archive.as_ref()?;
+        matches!(archive.phase, ArchivePhase::Archived | ArchivePhase::Recalling).then_some(archive)
+    }
+
+    pub fn has_damaged_archive(&self) -> bool {
+        let pair = self.needed_archive().zip(self.archive_verification);
+        pair.is_some_and(|(archive, found)| found.id == archive.id && !found.intact)
     }
 
     pub fn is_archived(&self) -> bool {

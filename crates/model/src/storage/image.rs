@@ -5,8 +5,8 @@ use utoipa::ToSchema;
 
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    Visibility, WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Verb, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
@@ -39,6 +39,10 @@ impl Kind for Image {
             applies: |spec| spec["source"].get("url").is_some(),
         },
         project_deletion: ProjectDeletion::Blocks,
+        references: &[
+            Reference::new("pool", KindId::Pool, OnDelete::ByAdmission),
+            Reference::new("source.vm.vm", KindId::Vm, OnDelete::Keep),
+        ],
         agent: AgentWork::ImageActor,
     };
     type Spec = ImageSpec;
@@ -64,6 +68,10 @@ pub struct ImageSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(pattern = "[0-9a-fA-F]{64}")]
     pub sha256: Option<String>,
+    /// The format that the source must have; detected from its content by default. A `raw` source
+    /// is taken byte for byte, even if it looks compressed or like another format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<ImageFormat>,
     #[serde(default = "crate::storage::volume::default_pool")]
     pub pool: Name,
     /// Free text such as `Debian 12`.
@@ -215,7 +223,7 @@ pub enum ImageKind {
     Container,
 }
 
-/// Format of the source after decompression, detected from its content.
+/// Format of the source after decompression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ImageFormat {
@@ -236,9 +244,55 @@ pub enum ImageFormat {
     Ova,
     /// A tar archive with an OCI image layout, or from `docker save`.
     Oci,
+    /// Only for `spec.format`: a raw disk in one layer of compression. The image's format is `raw`.
+    RawCompressed,
+}
+
+impl std::fmt::Display for ImageFormat {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::RawCompressed => formatter.write_str("raw_compressed"),
+            _ => formatter.write_str(&format!("{self:?}").to_ascii_lowercase()),
+        }
+    }
 }
 
 impl ImageFormat {
+    /// The disk format that `qemu-img` or the API calls `name`.
+    pub fn of_disk(name: &str) -> Option<Self> {
+        Some(match name {
+            "raw" => Self::Raw,
+            "raw_compressed" => Self::RawCompressed,
+            "qcow2" => Self::Qcow2,
+            "vmdk" => Self::Vmdk,
+            "vhdx" => Self::Vhdx,
+            "vhd" | "vpc" => Self::Vhd,
+            "vdi" => Self::Vdi,
+            "qed" => Self::Qed,
+            "qcow" => Self::Qcow,
+            "parallels" => Self::Parallels,
+            _ => return None,
+        })
+    }
+
+    /// The disk format that a file's extension states. `.img` states none.
+    pub fn of_file_name(name: &str) -> Option<Self> {
+        let name = name.to_ascii_lowercase();
+        match name.rsplit_once('.')? {
+            (stem, "vmdk") if stem.ends_with("-flat") => Some(Self::Raw),
+            (stem, "gz" | "xz" | "zst" | "zstd" | "bz2") => {
+                (Self::of_file_name(stem)? == Self::Raw).then_some(Self::RawCompressed)
+            }
+            // Both versions of QCOW use this extension.
+            (_, "qcow") => None,
+            (_, extension) => Self::of_disk(extension),
+        }
+    }
+
+    pub fn is_raw(self) -> bool {
+        matches!(self, Self::Raw | Self::RawCompressed)
+    }
+
     /// Whether nodes below cluster version 4 can read this value.
     pub fn predates_version_4(self) -> bool {
         matches!(self, Self::Raw | Self::Qcow2 | Self::Vmdk | Self::Vhdx | Self::Iso | Self::Bundle)

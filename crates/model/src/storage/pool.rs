@@ -49,6 +49,7 @@ impl Kind for Pool {
         }),
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[],
         agent: AgentWork::None,
     };
     type Spec = PoolSpec;

@@ -5,8 +5,8 @@ use utoipa::ToSchema;
 
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    Visibility, WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Verb, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, NameRule, ObjectRef, Scope};
 use crate::name::Name;
@@ -30,6 +30,7 @@ impl Kind for Snapshot {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[Reference::new("vm", KindId::Vm, OnDelete::ByAdmission)],
         agent: AgentWork::VmSnapshot,
     };
     type Spec = SnapshotSpec;

@@ -14,8 +14,8 @@ use super::pool::PoolTier;
 use crate::compute::vm::schedule::TimeOfDay;
 use crate::error::{Error, Result};
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, ObjectRef, Scope};
 use crate::name::Name;
@@ -44,6 +44,10 @@ impl Kind for TieringPolicy {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[
+            Reference::new("projects", KindId::Project, OnDelete::DetachUnlessLast),
+            Reference::new("archive_to", KindId::Repository, OnDelete::ByAdmission),
+        ],
         agent: AgentWork::None,
     };
     type Spec = TieringPolicySpec;

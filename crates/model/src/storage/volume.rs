@@ -4,17 +4,20 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::backup::restore::{RestoreProgress, VolumeRestore};
+use crate::backup::restore::{LostData, RestoreProgress, VolumeRestore};
 use crate::error::Error;
 use crate::kind::{
-    AgentWork, Allows, Area, Body, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Verb,
-    VerbResponse, Visibility, WriteCheck,
+    AgentWork, Allows, Area, Body, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Verb, VerbResponse, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
-use crate::storage::archive::{ARCHIVE_VERB, ArchiveProgress, RECALL_VERB, VolumeArchive};
+use crate::storage::archive::{
+    ARCHIVE_VERB, ArchiveProgress, ArchiveVerification, RECALL_VERB, VolumeArchive,
+};
 use crate::storage::catalogue::ImageName;
 use crate::storage::volume_move::{MoveReport, MoveRequest, VolumeMove};
+use crate::storage::volume_search::SearchResult;
 use crate::units::{Bytes, Time};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +44,11 @@ impl Kind for Volume {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
+        references: &[
+            Reference::new("pool", KindId::Pool, OnDelete::ByAdmission),
+            Reference::new("image", KindId::Image, OnDelete::ByAdmission),
+            Reference::new("source.volume", KindId::Volume, OnDelete::Keep),
+        ],
         agent: AgentWork::VolumeActor,
     };
     type Spec = VolumeSpec;
@@ -49,6 +57,9 @@ impl Kind for Volume {
     fn summarize(meta: &Meta, spec: &VolumeSpec, status: &mut VolumeStatus) {
         (status.state, status.reason) = match &status.data {
             _ if meta.deleting.is_some() => (VolumeState::Deleting, None),
+            _ if status.search_error().is_some() => {
+                (VolumeState::Failed, status.search_error().map(Error::with_hint))
+            }
             _ if status.is_archived() => (VolumeState::Archived, status.archive_reason()),
             None => (VolumeState::Creating, None),
             Some(VolumeData { error: Some(error), .. }) => {
@@ -162,6 +173,9 @@ pub struct VolumeStatus {
     /// The progress of the latest archive. Writer: the agent of `location.node`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive_progress: Option<ArchiveProgress>,
+    /// The latest verification of an archive. Writer: the backup job controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive_verification: Option<ArchiveVerification>,
     /// When a tiering policy with an archive first saw it detached. Writer: the leader's tiering
     /// service; an attachment removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -177,6 +191,17 @@ pub struct VolumeStatus {
     /// Writer: the agent of `location.node`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoreProgress>,
+    /// What the latest restore or recall with `skip_damaged` could not read. Writer: the agent of
+    /// `location.node`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost: Option<LostData>,
+    /// Set when the cluster's state is restored or recovered, until the volume is found. Writer:
+    /// that operation; the volume controller removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search_requested_at: Option<Time>,
+    /// Writer: the agent of `location.node`; the volume controller removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search_result: Option<SearchResult>,
     /// The move to another pool that is in progress. Writer: admission; the volume controller
     /// removes it when the move ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]

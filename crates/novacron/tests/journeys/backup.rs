@@ -9,5 +9,6 @@ mod kill_sweep;
 mod lost_cluster;
 mod recovery;
 mod repositories;
+mod safeguards;
 mod served;
 mod shadow_copy;

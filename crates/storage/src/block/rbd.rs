@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::tool::{self, ToolOutput};
 use super::{Backend, Sharing};
-use crate::{Claim, Usage};
+use crate::Usage;
 
 /// Longer than the 30 s after which Ceph gives up on a dead client that holds an image's lock.
 const TIMEOUT: Duration = Duration::from_secs(75);
@@ -27,7 +27,6 @@ const TIMEOUT: Duration = Duration::from_secs(75);
 const LONG_TIMEOUT: Duration = Duration::from_hours(24);
 const REQUEST_TIMEOUTS: [&str; 2] = ["--rados-mon-op-timeout=20", "--rados-osd-op-timeout=60"];
 const FEATURES: &str = "layering,exclusive-lock,object-map,fast-diff,deep-flatten";
-const CLAIM: &str = "novacron.claim";
 /// The snapshot from which a volume's current content is cloned.
 const CLONE_SNAPSHOT: &str = "novacron-clone";
 /// How long an evicted client stays blocklisted: 30 days.
@@ -209,18 +208,14 @@ impl Backend for Rbd {
 
 #[async_trait]
 impl Sharing for Rbd {
-    async fn read_claim(&self, name: &str) -> Result<Option<Claim>> {
+    async fn read_metadata(&self, name: &str, key: &str) -> Result<Option<String>> {
         let args = ["image-meta", "list", &self.spec(name), "--format", "json"];
-        let metadata: BTreeMap<String, String> = self.run("rbd", &args, TIMEOUT).await?.json()?;
-        Ok(metadata.get(CLAIM).and_then(|text| {
-            let (vm, epoch) = text.split_once('.')?;
-            Some(Claim { vm: vm.parse().ok()?, epoch: epoch.parse().ok()? })
-        }))
+        let mut all: BTreeMap<String, String> = self.run("rbd", &args, TIMEOUT).await?.json()?;
+        Ok(all.remove(key))
     }
 
-    async fn write_claim(&self, name: &str, claim: &Claim) -> Result<()> {
-        let value = format!("{}.{}", claim.vm, claim.epoch);
-        self.change(&["image-meta", "set", &self.spec(name), CLAIM, &value], TIMEOUT).await
+    async fn write_metadata(&self, name: &str, key: &str, value: &str) -> Result<()> {
+        self.change(&["image-meta", "set", &self.spec(name), key, value], TIMEOUT).await
     }
 
     /// A client that Ceph has not heard from for 30 s is no longer a watcher, but keeps its lock.

@@ -67,7 +67,7 @@ impl DirPool {
         file: FileStream,
         keep: ReceiveMode,
     ) -> Result<PathBuf> {
-        let work_dir = self.create_work_dir(wanted.uid)?;
+        let work_dir = self.create_work_dir(wanted.uid).await?;
         transfer::take(&work_dir.0, wanted.size, file, &|_| ()).await?;
         if keep == ReceiveMode::Snapshots {
             let path = work_dir.file();

@@ -11,13 +11,15 @@ use novacron_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::claims;
 use super::files::{link_once, remove_any, sync_dir};
+use super::{claims, records};
 use crate::io_error;
 
 const MARKER: &str = "novacron-pool";
 /// The file that names the owner of a node-local pool that other nodes might mount too.
 const OWNER: &str = "novacron-pool-owner";
+/// The file with the UID of a node-local pool, which tells it from another pool's disk.
+const UID: &str = "novacron-pool-uid";
 const FORMAT: u32 = 1;
 const FOLDERS: [&str; 3] = ["images", "volumes", "incoming"];
 /// Attempts to take the pool's lock, `LOCK_PAUSE` apart, before it counts as held.
@@ -95,6 +97,44 @@ pub fn check_marked(path: &Path) -> Result<()> {
         "mount the pool's file system there; if its volumes are lost, create the empty file \
          {path}/{MARKER}"
     )))
+}
+
+/// Checks that a directory is a node-local pool, and not one with a UID other than `uid`.
+pub fn check_local(path: &Path, uid: Option<Uuid>) -> Result<()> {
+    check_marked(path)?;
+    match uid {
+        Some(uid) if read_uid(path)?.is_some_and(|found| found != uid) => Err(has_other_uid(path)),
+        _ => Ok(()),
+    }
+}
+
+/// The error for the directory of another node-local pool.
+pub fn has_other_uid(path: &Path) -> Error {
+    Error::unavailable(format!("{} is the directory of another pool", path.display())).hint(
+        format!(
+            "mount the right file system there; if it is the right one, remove the file {UID} in it"
+        ),
+    )
+}
+
+pub fn read_uid(path: &Path) -> Result<Option<Uuid>> {
+    let file = path.join(UID);
+    match fs::read_to_string(&file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        text => Ok(text.map_err(io_error::at(&file, "read"))?.trim().parse().ok()),
+    }
+}
+
+pub fn write_uid(path: &Path, uid: Uuid) -> Result<()> {
+    if read_uid(path)? == Some(uid) {
+        return Ok(());
+    }
+    let file = path.join(UID);
+    match fs::write(&file, format!("{uid}\n")).and_then(|()| File::open(&file)?.sync_all()) {
+        // On a full disk, existing data must remain usable.
+        Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
+        written => written.map_err(io_error::at(&file, "write")),
+    }
 }
 
 /// Verifies that a node-local pool is still there and is writable.
@@ -182,23 +222,28 @@ pub fn mark(path: &Path, share: &SharedPoolMember) -> Result<()> {
     sync_dir(path)
 }
 
-/// Verifies that this node can use the shared pool, by reading its marker and writing a probe file.
-pub fn verify_mount(path: &Path, share: &SharedPoolMember) -> Result<()> {
+/// Checks that the directory has the shared pool's marker.
+pub fn check_shared(path: &Path, share: &SharedPoolMember) -> Result<()> {
     check_exists(path)?;
     match read(path)? {
-        Some(marker) if marker.pool == Some(share.pool) => {}
-        Some(_) => return Err(belongs_to_another(path)),
+        Some(marker) if marker.pool == Some(share.pool) => Ok(()),
+        Some(_) => Err(belongs_to_another(path)),
         None => {
             let message = format!(
                 "{} is not the pool's directory: its marker file is missing",
                 path.display()
             );
-            return Err(Error::unavailable(message).hint(
+            Err(Error::unavailable(message).hint(
                 "mount the same file system as on the other nodes; the check is retried \
                  automatically",
-            ));
+            ))
         }
     }
+}
+
+/// Verifies that this node can use the shared pool, by reading its marker and writing a probe file.
+pub fn verify_mount(path: &Path, share: &SharedPoolMember) -> Result<()> {
+    check_shared(path, share)?;
     make_folders(path)?;
     make_folder(&share.incoming(path))?;
     let proof = share.incoming(path).with_extension("here");
@@ -221,6 +266,7 @@ pub fn clear(path: &Path, share: &SharedPoolMember) -> Result<()> {
     };
     if remove_if_empty("volumes") && remove_if_empty("images") {
         remove_any(&path.join("incoming"))?;
+        remove_any(&path.join(records::FOLDER))?;
         claims::clear(path)?;
         remove_any(&path.join(MARKER))?;
     }

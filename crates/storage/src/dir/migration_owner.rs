@@ -24,10 +24,15 @@ fn record_path(pool: &Path, volume: Uuid) -> PathBuf {
 
 /// Whether this migration created the local copy of a volume.
 pub fn created_by(pool: &Path, volume: Uuid, migration: Uuid) -> Result<bool> {
+    Ok(read(pool, volume)? == Some(migration.to_string()))
+}
+
+/// The uid of the migration that creates or has created the volume here.
+pub fn read(pool: &Path, volume: Uuid) -> Result<Option<String>> {
     let record = record_path(pool, volume);
     match fs::read_to_string(&record) {
-        Ok(text) => Ok(text == migration.to_string()),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(io_error::from_io(&record, "read", &error)),
     }
 }
@@ -59,8 +64,8 @@ fn write(pool: &Path, record: &Path, migration: Uuid) -> Result<()> {
 fn already_exists(file: &Path) -> Error {
     let message = format!("its file {} already exists", file.display());
     Error::conflict(message).hint(
-        "if both nodes use the same directory, create its pool with --shared; otherwise check \
-         which of the two files belongs to the VM, and remove this one if it does not",
+        "if both nodes use the same directory, create its pool with --shared; otherwise move \
+         this file aside, and keep it until you know that it holds no newer data",
     )
 }
 

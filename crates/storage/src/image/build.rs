@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use novacron_model::storage::image::descriptor;
+use novacron_model::storage::image::{ImageFormat, descriptor};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::step as steps;
 use novacron_model::units::Bytes;
@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::bundle::{self, Bundle, PackedDisk};
 use super::compression::decompress;
 use super::detect::{self, Detected};
-use super::file_set::{self, FileSet};
+use super::file_set::{self, FileSet, MainFile};
 use super::ova::{self, Ova};
 use super::ovf::{DiskSource, Ovf};
 use super::record::{self, Disk, Record};
@@ -41,6 +41,7 @@ impl Importer {
         image: Uuid,
         staging: &Path,
         received: &ReceivedSource,
+        format: Option<ImageFormat>,
         progress: Progress<'_>,
     ) -> Result<()> {
         let work = Staging::fresh(staging.join(WORK))?;
@@ -52,13 +53,21 @@ impl Importer {
         let sum = unknown.then(|| checksum::begin(&source, received.size)).transpose()?;
         let files = FileSet::downloaded(staging);
         let mut build = Build { work: &work.path, unpacked: &unpacked.path, files, progress };
-        if let Some(ova) = ova::find_disks(&source) {
+        let is_raw = format.is_some_and(ImageFormat::is_raw);
+        if let Some(ova) = (!is_raw).then(|| ova::find_disks(&source)).flatten() {
+            require_format(format, ImageFormat::Ova)?;
             self.convert_ova(&source, &ova, &build, &mut record).await?;
             record.unconverted = false;
         } else {
-            let main = self.unpack(&source, &mut build).await?;
-            let is_kept = self.make_content(&main, &build, &mut record).await?;
-            record.unconverted = is_kept && main == source;
+            let main = if is_raw {
+                let file = MainFile { path: source.clone(), stated: format };
+                self.decompress_unless_raw(file, "source", &build).await?
+            } else {
+                self.unpack(&source, &mut build).await?
+            };
+            let format = format.filter(|_| !is_raw);
+            let is_kept = self.make_content(&main, format, &build, &mut record).await?;
+            record.unconverted = is_kept && main.path == source;
         }
         // A kept source can be hashed at any time; a discarded one must be hashed now.
         if let Some(sum) = sum.filter(|_| !record.unconverted) {
@@ -99,13 +108,13 @@ impl Importer {
     }
 
     /// Removes compression, unpacks an archive that is not a bundle, and returns the main file.
-    async fn unpack(&self, source: &Path, build: &mut Build<'_>) -> Result<PathBuf> {
+    async fn unpack(&self, source: &Path, build: &mut Build<'_>) -> Result<MainFile> {
         let plain = self.decompress(source, "source", build).await?;
         if detect::detect(&plain)? != Detected::Bundle
             || archive::is_bundle(&plain)?
             || archive::is_container(&plain)?
         {
-            return Ok(plain);
+            return Ok(MainFile { path: plain, stated: None });
         }
         step(build.progress, steps::UNPACK);
         let (from, to) = (plain.clone(), build.unpacked.to_owned());
@@ -115,7 +124,19 @@ impl Importer {
         if plain != source {
             std::fs::remove_file(&plain).map_err(io_error::at(&plain, "remove"))?;
         }
-        self.decompress(&main, "main", build).await
+        self.decompress_unless_raw(main, "main", build).await
+    }
+
+    async fn decompress_unless_raw(
+        &self,
+        file: MainFile,
+        name: &str,
+        build: &Build<'_>,
+    ) -> Result<MainFile> {
+        if file.stated == Some(ImageFormat::Raw) {
+            return Ok(file);
+        }
+        Ok(MainFile { path: self.decompress(&file.path, name, build).await?, ..file })
     }
 
     /// Decompresses a compressed file into the intermediate file `name`.
@@ -127,14 +148,19 @@ impl Importer {
     /// Builds the image's files from `main`, and returns whether that file is used unchanged.
     async fn make_content(
         &self,
-        main: &Path,
+        main: &MainFile,
+        format: Option<ImageFormat>,
         build: &Build<'_>,
         record: &mut Record,
     ) -> Result<bool> {
-        let detected = detect::detect(main)?;
+        let detected =
+            detect::detect_unless_raw(&main.path, main.stated.is_some_and(ImageFormat::is_raw))?;
+        let main = main.path.as_path();
+        let is_container = detected == Detected::Bundle && archive::is_container(main)?;
+        require_format(format, if is_container { ImageFormat::Oci } else { detected.format() })?;
         record.set_format(detected.format());
         let mut bundle = match detected {
-            Detected::Bundle if archive::is_container(main)? => {
+            Detected::Bundle if is_container => {
                 keep(main, &build.work.join(CONTAINER))?;
                 record.set_container();
                 return Ok(false);
@@ -149,8 +175,8 @@ impl Importer {
                 record.set_iso();
                 return Ok(true);
             }
-            _ => {
-                let disk = self.make_disk(main, None, build).await?;
+            detected => {
+                let disk = self.make_disk(main, detected, None, build).await?;
                 record.set_disks(&[disk]);
                 return Ok(disk.unconverted);
             }
@@ -167,10 +193,13 @@ impl Importer {
         for (disk, source) in machine.disks.iter().zip(ovf.disks()) {
             let name = format!("disk-{}", disk.name);
             let path = build.unpacked.join(&name);
+            let is_raw = matches!(&source, DiskSource::File(_, Some(format)) if format.is_raw());
             match source {
-                DiskSource::File(file) => {
+                DiskSource::File(file, stated) => {
                     let from = build.files.resolve(&file)?;
-                    if self.decompress(from, &name, build).await? == from {
+                    if stated == Some(ImageFormat::Raw)
+                        || self.decompress(from, &name, build).await? == from
+                    {
                         keep(from, &path)?;
                     }
                 }
@@ -179,7 +208,7 @@ impl Importer {
                     extents::create_blank(&path, size)?;
                 }
             }
-            disks.push(PackedDisk { name: Some(disk.name.clone()), path });
+            disks.push(PackedDisk { name: Some(disk.name.clone()), path, is_raw });
         }
         Ok(Bundle { os: String::new(), kernel: None, disks, machine: Some(machine) })
     }
@@ -197,7 +226,8 @@ impl Importer {
         let mut disks = Vec::new();
         for packed in &bundle.disks {
             let name = packed.name.as_ref();
-            disks.push(self.make_disk(&packed.path, name, build).await?);
+            let detected = detect::detect_unless_raw(&packed.path, packed.is_raw)?;
+            disks.push(self.make_disk(&packed.path, detected, name, build).await?);
             std::fs::remove_file(&packed.path).map_err(io_error::at(&packed.path, "remove"))?;
         }
         // Use each disk's actual size, not the size that the bundle declares.
@@ -208,11 +238,17 @@ impl Importer {
         Ok(disks)
     }
 
-    /// Builds a disk from a file of unknown format. `name` is its name in a whole-VM bundle.
-    async fn make_disk(&self, from: &Path, name: Option<&Name>, build: &Build<'_>) -> Result<Disk> {
+    /// Builds a disk from a file. `name` is its name in a whole-VM bundle.
+    async fn make_disk(
+        &self,
+        from: &Path,
+        detected: Detected,
+        name: Option<&Name>,
+        build: &Build<'_>,
+    ) -> Result<Disk> {
         let (work, progress) = (build.work, build.progress);
         let mut from = from.to_owned();
-        let (format, size, as_is) = match detect::detect(&from)? {
+        let (format, size, as_is) = match detected {
             Detected::Qcow2(header) => (Format::Qcow2, header.virtual_size, header.is_plain()),
             Detected::Raw(size) => (Format::Raw, size, true),
             Detected::Vmdk(size) => (Format::Vmdk, size, false),
@@ -250,6 +286,12 @@ impl Importer {
         self.qemu_img.convert((from, format), to, size, &mut percent).await?;
         Ok(disk)
     }
+}
+
+fn require_format(stated: Option<ImageFormat>, found: ImageFormat) -> Result<()> {
+    let Some(stated) = stated.filter(|stated| *stated != found) else { return Ok(()) };
+    Err(Error::invalid("spec.format", format!("its format is {found}, but should be {stated}"))
+        .hint("compare the file with the original"))
 }
 
 fn read_descriptor(path: &Path) -> Result<Vec<u8>> {

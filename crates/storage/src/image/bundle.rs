@@ -79,6 +79,8 @@ pub struct PackedDisk {
     pub name: Option<Name>,
     /// The unpacked file, whose format has not been checked yet.
     pub path: PathBuf,
+    /// Its file name says that it is a raw disk.
+    pub is_raw: bool,
 }
 
 /// Unpacks a bundle. Stops early if the future is dropped.
@@ -156,10 +158,14 @@ impl Unpacker {
         } else {
             None
         };
-        let plain = manifest.disk.iter().map(|_| None);
-        let names = plain.chain(manifest.disks.into_iter().map(|disk| Some(disk.name)));
-        let packed =
-            |(n, name)| PackedDisk { name, path: self.to.join(format!("disk-{n}.packed")) };
+        let plain = manifest.disk.into_iter().map(|file| (None, file));
+        let names =
+            plain.chain(manifest.disks.into_iter().map(|disk| (Some(disk.name), disk.file)));
+        let packed = |(n, (name, file)): (usize, (Option<Name>, String))| PackedDisk {
+            name,
+            path: self.to.join(format!("disk-{n}.packed")),
+            is_raw: super::detect::is_named_raw(&file),
+        };
         let initrd = manifest.initrd.is_some();
         let cmdline = manifest.cmdline.unwrap_or_default();
         Ok(Bundle {

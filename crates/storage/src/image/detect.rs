@@ -82,6 +82,36 @@ const COMPRESSED: [(&[u8], &str, &str); 5] = [
     (b"Rar!\x1a\x07", "RAR", "unrar x"),
 ];
 
+/// Files that hold a disk or a part of one, but are none: magic, what it is, what to do.
+const NOT_DISKS: [(&[u8], &str, &str); 9] = [
+    (b"VMA\0", "a Proxmox backup archive (VMA)", "unpack it first: vma extract FILE DIRECTORY"),
+    (b"\xbe\xba\xfe\xca\0\0\0\0", "a VMware snapshot (seSparse)", CONSOLIDATE),
+    (b"MSWIM\0\0\0", "a Windows image (WIM)", "apply it to a disk, and import that disk"),
+    (b"\0\0\0\0\0\0\0\0\xac\xcb\xba\xf5\x02\0\0\0", "a ZFS send stream", RESTORE_FIRST),
+    (b"btrfs-stream\0", "a Btrfs send stream", RESTORE_FIRST),
+    (b"rbd diff v", "a Ceph RBD diff", RESTORE_FIRST),
+    (b"rbd image v2\n", "a Ceph RBD export of format 2", "export it with --export-format 1"),
+    (b"partclone-image", "a Partclone image", RESTORE_FIRST),
+    (b"LibvirtQemudSave", "the saved memory of a libvirt domain", "import the domain's disk"),
+];
+const CONSOLIDATE: &str = "consolidate the VM's snapshots, then import its base disk";
+const RESTORE_FIRST: &str = "restore it with the program that made it, and import the disk";
+
+/// Whether a file's name says that it is a raw disk, which may be compressed.
+pub fn is_named_raw(name: &str) -> bool {
+    ImageFormat::of_file_name(name).is_some_and(ImageFormat::is_raw)
+}
+
+/// Like [`detect`], but does not look into a disk that is known to be raw: its guest may have
+/// written anything there.
+pub fn detect_unless_raw(path: &Path, is_raw: bool) -> Result<Detected> {
+    if !is_raw {
+        return detect(path);
+    }
+    let length = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+    Ok(Detected::Raw(Bytes(length.next_multiple_of(SECTOR))))
+}
+
 /// Detects the format of a file. An unsupported format is rejected with an error that names it.
 pub fn detect(path: &Path) -> Result<Detected> {
     let file = File::open(path).map_err(io_error::at(path, "read"))?;
@@ -167,6 +197,10 @@ fn refuse_unsupported(head: &[u8; 512]) -> Result<()> {
         if head[at..].starts_with(magic) {
             return Err(unsupported(name, qemu_name));
         }
+    }
+    if let Some((_, what, hint)) = NOT_DISKS.iter().find(|(magic, ..)| head.starts_with(magic)) {
+        let message = format!("the file is {what}, not a disk image");
+        return Err(Error::invalid("spec.source", message).hint(*hint));
     }
     if let Some(compression) = Compression::of(head) {
         let message = format!("the image is still compressed with {}", compression.name());

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use novacron_model::storage::image::ImageFormat;
 use novacron_model::storage::image::descriptor::{self, FILES_MAX, printable};
 use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
@@ -24,6 +25,14 @@ const STORED_SLASH: &str = "\\";
 const DISK_EXTENSIONS: [&str; 11] =
     ["raw", "img", "qcow2", "qcow", "vmdk", "vhd", "vhdx", "vdi", "qed", "hds", "iso"];
 
+/// The file that an image is built from.
+#[derive(Debug)]
+pub struct MainFile {
+    pub path: PathBuf,
+    /// The format that the image or the file's name states.
+    pub stated: Option<ImageFormat>,
+}
+
 /// The files that a descriptor may reference.
 #[derive(Debug, Default)]
 pub struct FileSet {
@@ -35,7 +44,7 @@ pub struct FileSet {
 impl FileSet {
     /// The main file of an archive and the files around it. The main file is the only OVF
     /// descriptor, or else the only VMDK descriptor, or else the only disk.
-    pub fn of_archive(mut files: Files) -> Result<(PathBuf, Self)> {
+    pub fn of_archive(mut files: Files) -> Result<(MainFile, Self)> {
         // macOS stores the attributes of `NAME` in `._NAME`.
         files.retain(|name, _| !name.rsplit('/').next().is_some_and(|file| file.starts_with("._")));
         let mut ranked = Vec::new();
@@ -55,7 +64,7 @@ impl FileSet {
                 .hint("import one disk, an OVA, or a bundle with image.toml: see docs/images.md"));
         };
         let directory = name.rfind('/').map_or("", |slash| &name[..=slash]).to_owned();
-        let main = files[*name].clone();
+        let main = MainFile { path: files[*name].clone(), stated: ImageFormat::of_file_name(name) };
         Ok((main, Self { files, directory }))
     }
 

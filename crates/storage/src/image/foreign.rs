@@ -8,6 +8,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 
 use super::detect::read_at;
+use super::tables::{BlockMap, big_endian, little_endian};
 use crate::io_error;
 use crate::qemu_img::Format;
 
@@ -45,7 +46,7 @@ pub fn check(format: Format, header: &Sector, file: &File, length: u64) -> Resul
         Format::Vhd => disk.vhd(file)?,
         Format::Vdi => disk.vdi()?,
         Format::Qed => disk.qed()?,
-        Format::Qcow => disk.qcow()?,
+        Format::Qcow => disk.qcow(file)?,
         Format::Parallels => disk.parallels(file)?,
         Format::Qcow2 | Format::Raw | Format::Vmdk | Format::Vhdx => {
             return Err(Error::internal(format!("{format:?} has its own header check")));
@@ -101,14 +102,40 @@ impl Header<'_> {
         Ok(self.little_endian(48, 8))
     }
 
-    fn qcow(&self) -> Result<u64> {
+    fn qcow(&self, file: &File) -> Result<u64> {
         if self.big_endian(8, 8) != 0 || self.big_endian(16, 4) != 0 {
             return Err(self.not_standalone("names a backing file"));
         }
         if self.big_endian(36, 4) != 0 {
             return Err(self.not_standalone("is encrypted"));
         }
-        Ok(self.big_endian(24, 8))
+        let size = self.big_endian(24, 8);
+        let (cluster_bits, table_bits) = (self.bytes[32], self.bytes[33]);
+        if !(9..=16).contains(&cluster_bits) || !(6..=13).contains(&table_bits) {
+            return Err(self.damaged("its cluster size is impossible"));
+        }
+        let cluster = 1_u64 << cluster_bits;
+        let map = BlockMap {
+            directory: self.big_endian(40, 8),
+            tables: size.div_ceil(cluster << table_bits),
+            table_bytes: 8 << table_bits,
+            entry_bytes: 8,
+            decode: big_endian,
+            unit: 1,
+        };
+        // The entry of a compressed cluster has the top bit set, and its size above its offset.
+        let offset_bits = 63 - cluster_bits;
+        let end_of = |entry: u64| match entry >> 63 {
+            0 => entry + cluster,
+            _ => entry % (1 << offset_bits) + (entry >> offset_bits) % cluster,
+        };
+        let read = |bytes: &mut [u8], at: u64| {
+            read_at(file, bytes, at).map_err(|error| io_error::unreadable(&error))
+        };
+        let mut end = 0;
+        let has_tables = map.walk(self.length, read, |_, entry| end = end.max(end_of(entry)))?;
+        self.require_length(if has_tables { end } else { u64::MAX })?;
+        Ok(size)
     }
 
     fn parallels(&self, file: &File) -> Result<u64> {
@@ -128,12 +155,11 @@ impl Header<'_> {
     }
 
     fn big_endian(&self, at: usize, size: usize) -> u64 {
-        self.bytes[at..at + size].iter().fold(0, |value, byte| (value << 8) | u64::from(*byte))
+        big_endian(&self.bytes[at..at + size])
     }
 
     fn little_endian(&self, at: usize, size: usize) -> u64 {
-        let bytes = self.bytes[at..at + size].iter().rev();
-        bytes.fold(0, |value, byte| (value << 8) | u64::from(*byte))
+        little_endian(&self.bytes[at..at + size])
     }
 
     fn require_length(&self, needed: u64) -> Result<()> {

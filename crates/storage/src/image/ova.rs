@@ -12,6 +12,8 @@ use std::path::Path;
 use novacron_model::storage::image::descriptor::{self, FILES_MAX};
 use tar::{Archive, EntryType};
 
+use novacron_model::storage::image::ImageFormat;
+
 use super::ovf::{DiskSource, Ovf};
 use super::vmdk;
 
@@ -49,8 +51,8 @@ pub fn find_disks(path: &Path) -> Option<Ova> {
     }
     let ovf = ovf?;
     let disks = ovf.disks().into_iter().map(|disk| match disk {
-        DiskSource::File(name) => files.get(&name).cloned(),
-        DiskSource::Blank(_) => None,
+        DiskSource::File(_, Some(ImageFormat::Raw)) | DiskSource::Blank(_) => None,
+        DiskSource::File(name, _) => files.get(&name).cloned(),
     });
     let disks = disks.collect::<Option<_>>()?;
     Some(Ova { ovf, disks })

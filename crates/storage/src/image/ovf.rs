@@ -2,7 +2,7 @@
 //! created from that image, so it has no MAC addresses and no networks.
 
 use novacron_import::{Bus, Definition, Firmware, NicModel, Options};
-use novacron_model::storage::image::ImageMachine;
+use novacron_model::storage::image::{ImageFormat, ImageMachine};
 use novacron_model::{Error, Result};
 use serde_json::json;
 
@@ -11,8 +11,8 @@ const DISKS_MAX: usize = 16;
 /// The content of one disk.
 #[derive(Debug, PartialEq, Eq)]
 pub enum DiskSource {
-    /// The file with this name.
-    File(String),
+    /// The file with this name, and the format that the descriptor or the name states.
+    File(String, Option<ImageFormat>),
     /// An empty disk of this many bytes.
     Blank(u64),
 }
@@ -33,7 +33,10 @@ impl Ovf {
     /// The disks in the order of their addresses.
     pub fn disks(&self) -> Vec<DiskSource> {
         let disks = self.0.disks.iter().map(|disk| match &disk.source {
-            Some(file) => DiskSource::File(file.clone()),
+            Some(file) => {
+                let stated = disk.format.as_deref().and_then(ImageFormat::of_disk);
+                DiskSource::File(file.clone(), stated.or_else(|| ImageFormat::of_file_name(file)))
+            }
             None => DiskSource::Blank(disk.size.unwrap_or_default()),
         });
         disks.collect()

@@ -15,6 +15,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 
 use super::detect::read_at;
+use super::tables::{BlockMap, little_endian};
 use crate::io_error;
 
 pub const MAGIC: [u8; 4] = *b"KDMV";
@@ -74,6 +75,10 @@ fn check_sparse(file: Input<'_>, length: u64) -> Result<Bytes> {
     let used = if header.directory == AT_END { footer(file, length)? } else { header };
     used.check(length)?;
     used.check_tables(length)?;
+    if used.data_end(file, length)?.is_none_or(|end| end > length) {
+        return Err(Error::invalid("spec.source", "the VMDK disk is truncated")
+            .hint("compare the file's size with the original, and copy it again"));
+    }
     used.capacity
         .checked_mul(SECTOR)
         .map(Bytes)
@@ -97,7 +102,11 @@ struct Header {
 }
 
 const SPARE_DIRECTORY: u32 = 1 << 1;
+/// A compressed grain starts with its address and its size.
+const MARKERS: u32 = 1 << 17;
 const DEFLATE: u16 = 1;
+/// The entry of a grain that reads as zeros and is not stored.
+const ZEROED_GRAIN: u64 = 1;
 
 impl Header {
     fn read(file: Input<'_>, at: u64) -> Result<Self> {
@@ -175,6 +184,34 @@ impl Header {
             }
         }
         Ok(())
+    }
+
+    /// Where the grain that is stored last ends; `None` if the grain tables are incomplete.
+    fn data_end(&self, file: Input<'_>, length: u64) -> Result<Option<u64>> {
+        let map = BlockMap {
+            directory: self.directory * SECTOR,
+            tables: self.capacity.div_ceil(self.grain * ENTRIES),
+            table_bytes: ENTRIES * 4,
+            entry_bytes: 4,
+            decode: little_endian,
+            unit: SECTOR,
+        };
+        let mut last = (ZEROED_GRAIN, 0);
+        let visit = |grain: u64, sector: u64| last = last.max((sector, grain));
+        if !map.walk(length, |bytes, at| file.read(bytes, at), visit)? {
+            return Ok(None);
+        }
+        let (sector, grain) = last;
+        let size = if sector == ZEROED_GRAIN {
+            0
+        } else if self.compression == DEFLATE {
+            let mut marker = [0; 12];
+            file.read(&mut marker, sector * SECTOR)?;
+            12 + if self.flags & MARKERS == 0 { 0 } else { little_endian(&marker[8..]) }
+        } else {
+            self.grain.min(self.capacity.saturating_sub(grain.saturating_mul(self.grain))) * SECTOR
+        };
+        Ok(Some(sector * SECTOR + size))
     }
 }
 

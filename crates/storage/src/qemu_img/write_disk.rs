@@ -54,7 +54,7 @@ impl QemuImg {
         if !result.status.success() {
             return Err(Error::unavailable(result.failure("convert").message));
         }
-        // `qemu-img` ignores errors of its final flush.
+        // `qemu-img` ignores errors of its final flush. Ceph has acknowledged each write.
         let Some(path) = copy.to.source.path() else { return Ok(()) };
         let file = tokio::fs::File::open(path).await.map_err(io_error::at(path, "open"))?;
         file.sync_all().await.map_err(io_error::at(path, "write"))

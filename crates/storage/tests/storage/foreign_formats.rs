@@ -280,3 +280,52 @@ async fn truncated_and_dependent_disks_of_other_hypervisors_are_refused() {
         assert!(refusal(&fixture, file).await.hint.unwrap().contains("original"), "{driver}");
     }
 }
+
+#[tokio::test]
+async fn a_disk_whose_copy_was_cut_off_is_refused() {
+    let fixture = fixture().await;
+    for (driver, options) in [
+        ("vmdk", "subformat=monolithicSparse"),
+        ("vmdk", "subformat=streamOptimized"),
+        ("qcow", "encryption=off"),
+    ] {
+        let file = made(fixture.dir.path(), driver, options);
+        for length in [3 << 19, file.len() - 4096] {
+            assert_refused(&fixture, file[..length].to_vec(), "truncated").await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn archives_and_snapshot_files_are_not_taken_for_raw_disks() {
+    let fixture = fixture().await;
+    for (magic, name) in [
+        (&b"VMA\0\0\0\0\x01"[..], "VMA"),
+        (b"\xbe\xba\xfe\xca\0\0\0\0", "seSparse"),
+        (b"MSWIM\0\0\0", "WIM"),
+    ] {
+        assert_refused(&fixture, [magic, &noise(1 << 16)].concat(), name).await;
+    }
+}
+
+#[tokio::test]
+async fn a_stated_format_decides_whatever_the_guest_wrote() {
+    let fixture = fixture().await;
+    let import = async |file: &[u8], format| {
+        let (importer, image) = (importer(&fixture), Uuid::now_v7());
+        importer.receive(image, upload(file), None, &quiet).await.unwrap();
+        importer.finish_as(image, Some(format), &quiet).await
+    };
+    let qcow2 = made(fixture.dir.path(), "qcow2", "compat=1.1");
+    let compressed = zstd::encode_all(&qcow2[..], 1).unwrap();
+    for (file, format, expected) in [
+        (&qcow2, ImageFormat::Raw, &qcow2),
+        (&compressed, ImageFormat::Raw, &compressed),
+        (&compressed, ImageFormat::RawCompressed, &qcow2),
+    ] {
+        let files = import(file, format).await.unwrap();
+        assert!(content(&fixture, &files).starts_with(expected), "{format}");
+    }
+    let error = import(&disk(), ImageFormat::Vmdk).await.unwrap_err();
+    assert_eq!(error.message, "its format is raw, but should be vmdk");
+}

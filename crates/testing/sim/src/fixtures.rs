@@ -49,6 +49,7 @@ async fn ensure<K: Resource>(user: &SimUser, name: &str, spec: K::Spec) -> Resul
 
 fn image(url: &str, os: &str) -> Result<ImageSpec> {
     Ok(ImageSpec {
+        format: None,
         source: ImageSource::Url(url.to_owned()),
         sha256: None,
         pool: Name::new("default")?,

@@ -82,8 +82,14 @@ impl PeerClient for Caller {
     async fn image(&self, node: &Name, pool: &str, image: Uuid) -> Result<ByteStream> {
         let pools = self.reach(node, |machines| &machines.pools)?;
         let (uid, spec) = (Uuid::nil(), PoolSpec::default());
-        let opening =
-            Opening { name: pool, uid, spec: &spec, node: node.as_str(), was_opened: false };
+        let opening = Opening {
+            name: pool,
+            uid,
+            spec: &spec,
+            node: node.as_str(),
+            was_opened: false,
+            all_pools: &[],
+        };
         pools.open(&opening).await?.require_images()?.send_image(image).await
     }
 

@@ -52,6 +52,7 @@ struct State {
     volumes: BTreeMap<Uuid, Bytes>,
     /// The pools that have each volume: two while it is being moved.
     stored_in: BTreeSet<(Uuid, PathBuf)>,
+    records: BTreeMap<(Uuid, PathBuf), String>,
     /// Bytes received so far, by upload.
     parts: BTreeMap<Uuid, u64>,
     /// The first bytes of each upload, which show whether it is a whole VM.
@@ -352,6 +353,19 @@ impl VolumeStore for SimPool {
         Ok(Bytes(self.all.lock().volumes.get(&uid).map_or(0, |size| size.0 / 10)))
     }
 
+    async fn read_record(&self, uid: Uuid) -> Result<Option<String>> {
+        Ok(self.all.lock().records.get(&(uid, self.path.clone())).cloned())
+    }
+
+    async fn write_record(&self, uid: Uuid, text: Option<String>) -> Result<()> {
+        let (records, key) = (&mut self.all.lock().records, (uid, self.path.clone()));
+        match text {
+            Some(text) => records.insert(key, text),
+            None => records.remove(&key),
+        };
+        Ok(())
+    }
+
     async fn delete_volume(&self, uid: Uuid) -> Result<()> {
         {
             let mut state = self.all.lock();
@@ -558,7 +572,8 @@ impl ImageStore for SimPool {
         Ok(state.arrived.contains_key(&uid) || state.images.contains_key(&uid))
     }
 
-    async fn finish(&self, uid: Uuid, progress: Progress) -> Result<ImageContent> {
+    async fn finish(&self, image: &ImageRequest, progress: Progress) -> Result<ImageContent> {
+        let uid = image.uid;
         progress(Live::at(steps::CONVERT, 0, 0));
         let mut state = self.all.lock();
         if let Some(content) = state.arrived.remove(&uid) {

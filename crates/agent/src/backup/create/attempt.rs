@@ -54,7 +54,8 @@ struct Captured {
 impl Attempt<'_> {
     pub async fn run(&self) -> Result<Outcome> {
         let (node, state) = (self.node, self.node.store.snapshot());
-        let disks = disks::of_vm(node, &state, self.vm_key, self.vm).await?;
+        let excluded = &self.backup.spec.exclude_disks;
+        let disks = disks::of_vm(node, &state, self.vm_key, self.vm, excluded).await?;
         let repository = self.backup.spec.repository.as_str();
         let repository = object::expect::<Repository>(&state, None, repository)?.meta.uid;
         let new = BitmapName { repository, backup: self.backup.meta.uid, attempt: Uuid::now_v7() };
@@ -230,9 +231,18 @@ impl Attempt<'_> {
             read: Bytes(0),
             stored: Bytes(0),
             duration_ms: 0,
+            predecessors: backup
+                .status
+                .source
+                .iter()
+                .flat_map(|source| source.predecessors.clone())
+                .collect(),
+            is_archive: false,
         };
         let (name, labels) = (Name::new(backup.name())?, backup.meta.labels.clone());
-        let metadata = Metadata { name, vm: backup.spec.vm.clone(), labels, attempt, data };
+        let excluded_disks = backup.spec.exclude_disks.clone();
+        let metadata =
+            Metadata { name, vm: backup.spec.vm.clone(), labels, excluded_disks, attempt, data };
         let unencodable = |error: serde_json::Error| Error::internal(error.to_string());
         let definition = serde_json::to_vec(&definition).map_err(unencodable)?;
         let mut attachments = BTreeMap::from([(DEFINITION.to_owned(), definition)]);
@@ -251,7 +261,7 @@ impl Attempt<'_> {
     fn definition(&self, disks: &[BackupDisk]) -> Result<VmDefinition> {
         let (state, project) = (self.node.store.snapshot(), Some(project_of(self.vm_key)?));
         let mut spec = self.vm.spec.clone();
-        // Attached backups are left out.
+        // Attached backups and excluded disks are left out.
         for disk in &self.vm.spec.disks {
             if disks.iter().all(|stored| stored.name != disk.name) {
                 spec.disks.retain(|other| other.name != disk.name);

@@ -312,6 +312,7 @@ mod tests {
             tpm: false,
             paused: false,
             incoming: false,
+            smbios_uuid: None,
             slots: None,
         }
     }

@@ -59,6 +59,12 @@ fn readiness(
     if status.attachment.as_ref().is_none_or(|attachment| attachment.vm_uid != vm.meta.uid) {
         return Disks::Failed(format!("volume \"{name}\" is not attached to this VM"));
     }
+    if let Some(error) = status.search_error() {
+        return Disks::Failed(format!("volume \"{name}\": {error}"));
+    }
+    if status.is_being_searched() {
+        return Disks::Waiting(format!("looking for volume \"{name}\" after a state restore"));
+    }
     if status.blocking_archive().is_some() {
         return Disks::Waiting(format!("volume \"{name}\" must be recalled from the archive"));
     }
@@ -154,6 +160,7 @@ pub(super) fn without_storage(
         tpm: vm.spec.tpm,
         paused: false,
         incoming: false,
+        smbios_uuid: vm.spec.smbios_uuid,
         slots: None,
     })
 }
@@ -300,7 +307,8 @@ async fn cidata(node: &Node, key: &Key, vm: &Object<Vm>) -> Result<Option<PathBu
         None => None,
     };
     let (uid, name) = (vm.meta.uid, vm.meta.name.clone());
-    let request = CidataRequest { uid, name, cloud_init, password };
+    let instance_id = vm.spec.smbios_uuid.unwrap_or(uid);
+    let request = CidataRequest { uid, instance_id, name, cloud_init, password };
     node.config.cidata.build(&request).await.map(Some)
 }
 

@@ -240,7 +240,7 @@ async fn fetch(
     let pool = node.pool(state, name).await?;
     let uid = image.meta.uid;
     let sha256 = Some(content.sha256.clone()).filter(|sum| !sum.is_empty());
-    let request = ImageRequest { uid, sha256 };
+    let request = ImageRequest { uid, sha256, format: image.spec.format };
     let stored = content.stored.unwrap_or(content.size);
     let mut failure = Error::unavailable("no node has it");
     for source in sources(node, image) {

@@ -100,6 +100,14 @@ impl VolumeStore for Block {
         self.pool.delete_volume(uid).await
     }
 
+    async fn read_record(&self, uid: Uuid) -> Result<Option<String>> {
+        self.pool.read_record(uid).await
+    }
+
+    async fn write_record(&self, uid: Uuid, text: Option<String>) -> Result<()> {
+        self.pool.write_record(uid, text.as_deref()).await
+    }
+
     fn snapshots(&self) -> Option<&dyn VolumeSnapshots> {
         Some(self)
     }

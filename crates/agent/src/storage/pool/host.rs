@@ -13,6 +13,7 @@ use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::{Live, step};
 use novacron_model::{Bytes, Error, Result};
 use novacron_storage::catalogue::Catalogue;
+use novacron_storage::dir::marker;
 use novacron_storage::image::{self, ImageFiles as HostFiles, Importer, Limits};
 use novacron_storage::{
     DirPool, Exported, Pool as HostPool, QemuImg, ReceiveMode, SharedPoolMember, io_error,
@@ -70,14 +71,16 @@ impl Pools for HostPools {
         let (path, qemu_img) = (self.path(pool), self.qemu_img.clone());
         let pool = if pool.spec.shared {
             DirPool::open_shared(path, qemu_img, share(pool)).await?
+        } else if pool.spec.path.is_some() {
+            check_own_path(pool, &path).await?;
+            let opened = DirPool::open_own(path, qemu_img, Some(pool.node.to_owned())).await?;
+            opened.identify(pool.uid).await?
         } else {
-            // A pool in the data directory is also absent after a state restore on a new machine.
-            if pool.was_opened && (pool.spec.path.is_some() || path.exists()) {
+            // A pool in the data directory is absent after a state restore on a new machine.
+            if pool.was_opened && path.exists() {
                 DirPool::check_marked(path.clone()).await?;
             }
-            // No other node can reach a pool inside the data directory.
-            let node = pool.spec.path.as_ref().map(|_| pool.node.to_owned());
-            DirPool::open_own(path, qemu_img, node).await?
+            DirPool::open(path, qemu_img).await?
         };
         let pool: Arc<dyn HostPool> = Arc::new(pool);
         let importer = Importer::new(pool.clone(), self.qemu_img.clone(), self.limits);
@@ -91,6 +94,18 @@ impl Pools for HostPools {
     async fn mark(&self, pool: &Opening<'_>) -> Result<()> {
         DirPool::mark(self.path(pool), share(pool)).await
     }
+}
+
+/// Checks the directory of a node-local pool. A new pool may take over that of a deleted one.
+async fn check_own_path(pool: &Opening<'_>, path: &Path) -> Result<()> {
+    if pool.was_opened {
+        DirPool::check_marked(path.to_owned()).await?;
+    }
+    let other = DirPool::read_uid(path.to_owned()).await?.filter(|uid| *uid != pool.uid);
+    if other.is_some_and(|other| pool.was_opened || pool.all_pools.contains(&other)) {
+        return Err(marker::has_other_uid(path));
+    }
+    Ok(())
 }
 
 fn share(pool: &Opening<'_>) -> SharedPoolMember {
@@ -156,6 +171,14 @@ impl VolumeStore for Dir {
 
     async fn delete_volume(&self, uid: Uuid) -> Result<()> {
         self.pool.delete_volume(uid).await
+    }
+
+    async fn read_record(&self, uid: Uuid) -> Result<Option<String>> {
+        self.pool.read_record(uid).await
+    }
+
+    async fn write_record(&self, uid: Uuid, text: Option<String>) -> Result<()> {
+        self.pool.write_record(uid, text).await
     }
 
     fn clones(&self) -> Option<&dyn VolumeClones> {
@@ -261,8 +284,8 @@ impl ImageStore for Dir {
         Ok(published || self.importer.received_source(uid)?.is_some())
     }
 
-    async fn finish(&self, uid: Uuid, progress: Progress) -> Result<ImageContent> {
-        let files = self.importer.finish(uid, &*progress).await?;
+    async fn finish(&self, image: &ImageRequest, progress: Progress) -> Result<ImageContent> {
+        let files = self.importer.finish_as(image.uid, image.format, &*progress).await?;
         Ok(ImageContent {
             kind: files.kind,
             format: files.format,

@@ -36,7 +36,7 @@ pub trait ImageStore: Send + Sync {
 
     /// Builds the image from the received bytes. It can be called again after cancellation; an
     /// error leaves nothing behind.
-    async fn finish(&self, uid: Uuid, progress: Progress) -> Result<ImageContent>;
+    async fn finish(&self, image: &ImageRequest, progress: Progress) -> Result<ImageContent>;
 
     /// SHA-256 of the source of a ready image. Dropping the future stops the work.
     async fn checksum(&self, uid: Uuid) -> Result<String>;

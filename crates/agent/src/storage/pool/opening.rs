@@ -23,7 +23,9 @@ pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn
     }
     // A report keeps its path when the pool fails.
     let was_opened = pool.status.on(node.name()).is_some_and(|usage| !usage.path.is_empty());
-    let opening = Opening { name, uid, spec: &spec, node: node.name(), was_opened };
+    let pools = object::list::<PoolKind>(&node.store.snapshot(), None);
+    let all_pools: &Vec<_> = &pools.iter().map(|pool| pool.meta.uid).collect();
+    let opening = Opening { name, uid, spec: &spec, node: node.name(), was_opened, all_pools };
     if spec.shared && !spec.kind.is_block() {
         initialize_pool(node, &opening).await?;
     }

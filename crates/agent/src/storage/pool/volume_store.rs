@@ -48,6 +48,12 @@ pub trait VolumeStore: Send + Sync {
 
     async fn delete_volume(&self, uid: Uuid) -> Result<()>;
 
+    /// The text of the last [`Self::write_record`] for this volume.
+    async fn read_record(&self, uid: Uuid) -> Result<Option<String>>;
+
+    /// Replaces or removes a text that is kept for a volume, whether or not its data exists.
+    async fn write_record(&self, uid: Uuid, text: Option<String>) -> Result<()>;
+
     /// Without it, the driver keeps snapshots inside qcow2 files.
     fn snapshots(&self) -> Option<&dyn VolumeSnapshots> {
         None

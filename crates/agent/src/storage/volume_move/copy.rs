@@ -25,6 +25,7 @@ use super::{CHECK_INTERVAL, Mover, POLL_INTERVAL};
 use crate::storage::pool::PoolVolumeRequest;
 use crate::storage::volume::{backing, grow};
 use crate::storage::volume_lock::VolumeLockGuard;
+use crate::storage::volume_record::Content;
 use crate::storage::volume_usage;
 
 /// With less than this left, a mirror may be ready before the next regular check.
@@ -115,6 +116,7 @@ impl Mover<'_> {
                 Some(_) => moving.snapshots.then_some(ReceiveMode::Snapshots),
             };
             self.create_target(guest, &request, keep).await?;
+            self.record(&moving.to, Content::Incoming).await?;
             if keep == Some(ReceiveMode::All) {
                 return Ok(());
             }

@@ -26,6 +26,9 @@ pub struct CloneArgs {
     /// Start the new VM
     #[arg(long)]
     start: bool,
+    /// Create the VM without the original's labels, so that no load balancer or policy selects it
+    #[arg(long)]
+    no_labels: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -34,6 +37,7 @@ pub async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
     let mut body = json!({"name": args.name});
     put(&mut body, "snapshot", args.snapshot.as_deref());
     put(&mut body, "run", args.start.then_some("running"));
+    put(&mut body, "no_labels", args.no_labels.then_some(true));
     let path = NOUN.path(&session.project, &args.from) + "/clone";
     let response = session.client.call(ApiRequest::post(path, &body)).await?;
     if session.is_table() {

@@ -4,7 +4,9 @@
 //! and the VM is created from them. Nothing is uploaded until the plan has passed admission and
 //! every file has been found.
 
+mod expected;
 mod files;
+mod locate;
 mod remote;
 mod report;
 
@@ -12,8 +14,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use novacron_model::compute::import::{ImportDisk, ImportPlan};
+use novacron_model::storage::image::ImageFormat;
 use serde_json::{Value, json};
 
+use self::expected::Expected;
 use self::files::Definition;
 use self::remote::RemoteVm;
 use super::NOUN;
@@ -69,6 +73,9 @@ struct MappingArgs {
     /// Directory with the disk files [default: that of the definition]
     #[arg(long, value_name = "DIR")]
     disk_dir: Option<PathBuf>,
+    /// Take each disk's format and size from its file, even if the definition states others
+    #[arg(long)]
+    no_disk_check: bool,
     /// Bus of all disks [default: virtio if the guest used it, otherwise sata]
     #[arg(long, value_name = "BUS", value_parser = ["virtio", "sata"])]
     disk_bus: Option<String>,
@@ -163,6 +170,7 @@ struct Upload<'a> {
     image: String,
     /// The position of its disk; `None` for an OVA, which has all disks.
     disk: Option<usize>,
+    expected: Expected,
 }
 
 enum Source<'a> {
@@ -179,10 +187,16 @@ impl Upload<'_> {
         images: &mut Vec<String>,
     ) -> Result<()> {
         match &self.source {
-            Source::File(file) => image::import_file(session, file, &self.image, pool).await?,
+            Source::File(file) => {
+                image::import_file(session, file, &self.image, pool, self.expected.format).await?;
+            }
             Source::Remote(vm, disk) => vm.copy_disk(session, disk, &self.image, pool).await?,
         }
         images.push(self.image.clone());
+        if self.expected != Expected::default() {
+            let image = session.get(&image::NOUN, &self.image).await?;
+            image.status.content.map_or(Ok(()), |content| self.expected.check(&content))?;
+        }
         match &self.source {
             Source::File(_) => Ok(()),
             Source::Remote(vm, _) => vm.require_unchanged(session).await,
@@ -201,6 +215,10 @@ fn remote_uploads<'a>(
         source: Source::Remote(remote, disk),
         image: format!("{image}-{}", disk.name),
         disk: Some(position),
+        expected: Expected {
+            format: Some(ImageFormat::Raw),
+            size: disk.size.filter(|_| !args.mapping.no_disk_check),
+        },
     });
     Ok(uploads.collect())
 }
@@ -225,15 +243,25 @@ fn uploads(
             )
             .hint("unpack the OVA with `tar xf FILE`, and import its .ovf file"));
         }
-        let whole =
-            Upload { source: Source::File(source.to_owned()), image: image.to_owned(), disk: None };
+        let whole = Upload {
+            source: Source::File(source.to_owned()),
+            image: image.to_owned(),
+            disk: None,
+            expected: Expected::default(),
+        };
         return Ok(if plan.disks.is_empty() { Vec::new() } else { vec![whole] });
     }
-    let directory = mapping.disk_dir.as_deref().or(source.parent()).unwrap_or(Path::new(""));
-    let found = files::locate(plan.format, &plan.disks, directory, &mapping.disks)?;
+    let search = locate::Search::new(plan.format, source, mapping.disk_dir.as_deref());
+    let found = search.locate(&plan.disks, &mapping.disks)?;
     let upload = |(position, file): (usize, PathBuf)| {
-        let image = format!("{image}-{}", plan.disks[position].name);
-        Upload { source: Source::File(file), image, disk: Some(position) }
+        let disk = &plan.disks[position];
+        let expected = if mapping.no_disk_check {
+            Expected::default()
+        } else {
+            Expected::of_file(disk, &file)
+        };
+        let image = format!("{image}-{}", disk.name);
+        Upload { source: Source::File(file), image, disk: Some(position), expected }
     };
     Ok(found.into_iter().map(upload).collect())
 }

@@ -102,6 +102,7 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     let changes_cloud_init = cloud_init.is_some();
     put(&mut spec, "cloud_init", cloud_init);
     let container = args.container.patch(session, &args.name, args.image.as_deref()).await?;
+    let changes_container = container.is_some();
     put(&mut spec, "container", container);
     if args.no_devices {
         spec["devices"] = json!([]);
@@ -148,13 +149,24 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
         vm = wait_for_hotplug(session, &args.name, vm).await?;
     }
     set::report(session, &NOUN, &args.name, &vm)?;
-    if changes_cloud_init && session.is_table() {
+    note_later_effects(changes_container, changes_cloud_init && session.is_table());
+    Ok(())
+}
+
+fn note_later_effects(changes_container: bool, changes_cloud_init: bool) {
+    if changes_container {
+        output::note(
+            "a new image, command or environment takes effect at the next start, which discards \
+             all files outside the container's mounts, also those in the image's VOLUME paths; \
+             save them first",
+        );
+    }
+    if changes_cloud_init {
         output::note(
             "cloud-init applies most settings at the first boot only; if the guest has booted \
              before, run `cloud-init clean` in it, then stop and start the VM",
         );
     }
-    Ok(())
 }
 
 /// Waits until the guest has accepted or refused the new CPUs, memory and NICs.

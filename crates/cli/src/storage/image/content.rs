@@ -30,6 +30,12 @@ enum Segment {
 }
 
 impl Content {
+    /// A raw disk, which references no other file whatever it contains.
+    pub async fn open_raw(path: &Path) -> Result<Self> {
+        let (_, length) = open_existing(path).await?;
+        Ok(Self { segments: vec![Segment::File(path.to_owned(), length)] })
+    }
+
     pub async fn open(path: &Path) -> Result<Self> {
         let (length, mut names) = inspect(path).await?;
         if names.is_empty() {
@@ -130,12 +136,16 @@ impl Segment {
     }
 }
 
-/// A file's length, and the files that it references if it is a descriptor.
-async fn inspect(path: &Path) -> Result<(u64, Vec<String>)> {
+async fn open_existing(path: &Path) -> Result<(File, u64)> {
     if matches!(path.try_exists(), Ok(false)) {
         return Err(no_such_file(path));
     }
-    let (file, length) = body::open(path).await?;
+    body::open(path).await
+}
+
+/// A file's length, and the files that it references if it is a descriptor.
+async fn inspect(path: &Path) -> Result<(u64, Vec<String>)> {
+    let (file, length) = open_existing(path).await?;
     let mut content = Vec::new();
     if length <= descriptor::BYTES_MAX {
         file.take(length).read_to_end(&mut content).await?;

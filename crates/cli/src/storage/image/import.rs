@@ -2,12 +2,13 @@
 //!
 //! Only the node validates the image format and its checksum (`--sha256`), and only once.
 
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use clap::Args;
 use novacron_model::storage::catalogue::{image_name, is_entry};
 use novacron_model::storage::checksum;
-use novacron_model::storage::image::ImageMachine;
+use novacron_model::storage::image::{ImageFormat, ImageMachine};
 use serde_json::json;
 
 use super::{NOUN, catalogue, upload};
@@ -16,6 +17,21 @@ use crate::client::ApiResponse;
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::session::Session;
 use crate::{output, task};
+
+const FORMATS: [&str; 12] = [
+    "auto",
+    "raw",
+    "raw_compressed",
+    "qcow2",
+    "vmdk",
+    "vhd",
+    "vhdx",
+    "vdi",
+    "qed",
+    "qcow",
+    "parallels",
+    "iso",
+];
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ImportArgs {
@@ -29,6 +45,10 @@ pub struct ImportArgs {
     /// Expected SHA-256 or SHA-512 of the source: HEX, sha256:HEX or a line of sha256sum
     #[arg(long, value_name = "HEX", visible_alias = "checksum", alias = "sha512")]
     sha256: Option<String>,
+    /// Format that the source must have; a raw source is taken byte for byte [default: raw for
+    /// block devices, *.raw and *-flat.vmdk; compressed raw for *.raw.gz and the like; else auto]
+    #[arg(long, value_parser = FORMATS)]
+    format: Option<String>,
     /// Operating system of the image, such as "Debian 12"
     #[arg(long, value_name = "TEXT")]
     os: Option<String>,
@@ -76,15 +96,15 @@ pub async fn import_file(
     file: &Path,
     name: &str,
     pool: Option<&str>,
+    format: Option<ImageFormat>,
 ) -> Result<()> {
     let mut spec = json!({"source": {"upload": {}}});
     put(&mut spec, "pool", pool);
-    let response =
-        upload::send(session, name, file, &draft(name, &LabelArgs::default(), &spec)).await?;
-    task::finish(session, response).await
+    let draft = draft(name, &LabelArgs::default(), &spec);
+    task::finish(session, upload::send(session, name, file, &draft, format).await?).await
 }
 
-/// Uploads a stream, and waits until the image is ready.
+/// Uploads a raw disk from a stream, and waits until the image is ready.
 pub async fn import_stream(
     session: &Session,
     reader: super::content::Reader,
@@ -94,7 +114,8 @@ pub async fn import_stream(
     let mut spec = json!({"source": {"upload": {}}});
     put(&mut spec, "pool", pool);
     let draft = draft(name, &LabelArgs::default(), &spec);
-    task::finish(session, upload::send_stream(session, name, reader, &draft).await?).await
+    let sent = upload::send_stream(session, name, reader, &draft, Some(ImageFormat::Raw)).await?;
+    task::finish(session, sent).await
 }
 
 /// Imports an exported VM as an image. Returns the image name and the machine description that the
@@ -123,18 +144,32 @@ pub async fn import_vm_export(
 async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<ApiResponse> {
     let mut spec = json!({});
     put(&mut spec, "sha256", args.sha256.as_deref().map(checksum::parse).transpose()?);
+    put(&mut spec, "format", args.format.as_deref().filter(|format| *format != "auto"));
     put(&mut spec, "os", args.os.as_deref());
     put(&mut spec, "pool", args.pool.as_deref());
     if is_catalogue_entry(&args.source) {
         return catalogue::begin(session, &args.source, name, spec, &args.labels).await;
     }
+    let implied = raw_format(&args.source).filter(|_| args.format.is_none());
     if is_url(&args.source) {
         spec["source"] = json!({"url": args.source});
-        return session.create(&NOUN, &draft(name, &args.labels, &spec)).await;
+        return upload::create(session, &draft(name, &args.labels, &spec), implied).await;
     }
     spec["source"] = json!({"upload": {}});
     let draft = draft(name, &args.labels, &spec);
-    upload::send(session, name, Path::new(&args.source), &draft).await
+    upload::send(session, name, Path::new(&args.source), &draft, implied).await
+}
+
+/// The format of a source that is known to be a raw disk, without a look at what its guest wrote.
+fn raw_format(source: &str) -> Option<ImageFormat> {
+    if std::fs::metadata(source).is_ok_and(|file| file.file_type().is_block_device()) {
+        return Some(ImageFormat::Raw);
+    }
+    ImageFormat::of_file_name(without_query(source)).filter(|format| format.is_raw())
+}
+
+fn without_query(source: &str) -> &str {
+    if is_url(source) { source.split(['?', '#']).next().unwrap_or(source) } else { source }
 }
 
 /// Whether `source` names a catalogue entry. A local file with the same name takes precedence.
@@ -168,9 +203,7 @@ fn name_from(source: &str) -> Result<String> {
     if is_catalogue_entry(source) {
         return Ok(image_name(source));
     }
-    let plain =
-        if is_url(source) { source.split(['?', '#']).next().unwrap_or(source) } else { source };
-    let file = plain.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    let file = without_query(source).trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let file = file.to_ascii_lowercase();
     let stem = without_extensions(&file);
     let label: String =

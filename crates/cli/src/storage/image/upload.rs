@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH};
 use http::{HeaderName, Method};
-use novacron_model::storage::image::{ImageStatus, Uploaded};
+use novacron_model::storage::image::{ImageFormat, ImageStatus, Uploaded};
 use serde_json::Value;
 use tokio::fs::File;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -37,18 +37,21 @@ const RETRY: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// Creates the image and uploads its content. The file is opened before the image is created, and a
-/// failed upload deletes the image.
+/// failed upload deletes the image. `implied` is the format that a name or a definition states.
 pub async fn send(
     session: &Session,
     name: &str,
     path: &Path,
     draft: &Value,
+    implied: Option<ImageFormat>,
 ) -> Result<ApiResponse> {
+    let is_raw = implied == Some(ImageFormat::Raw) || draft["spec"]["format"] == "raw";
     let source = match pipe::open(path)? {
         Some(pipe) => Source::Pipe(pipe::reader(pipe)),
+        None if is_raw => Source::Files(Content::open_raw(path).await?),
         None => Source::Files(Content::open(path).await?),
     };
-    send_source(session, name, source, draft).await
+    send_source(session, name, source, draft, implied).await
 }
 
 /// Like [`send`], for content that can be read only once.
@@ -57,8 +60,26 @@ pub async fn send_stream(
     name: &str,
     reader: Reader,
     draft: &Value,
+    implied: Option<ImageFormat>,
 ) -> Result<ApiResponse> {
-    send_source(session, name, Source::Pipe(reader), draft).await
+    send_source(session, name, Source::Pipe(reader), draft, implied).await
+}
+
+/// Creates the image. A cluster before version 5 takes no format, and detects it instead.
+pub(super) async fn create(
+    session: &Session,
+    draft: &Value,
+    implied: Option<ImageFormat>,
+) -> Result<ApiResponse> {
+    if let Some(format) = implied {
+        let mut draft = draft.clone();
+        draft["spec"]["format"] = format.to_string().into();
+        match session.create(&NOUN, &draft).await {
+            Err(failure) if failure.field.as_deref() == Some("spec.format") => {}
+            created => return created,
+        }
+    }
+    session.create(&NOUN, draft).await
 }
 
 async fn send_source(
@@ -66,9 +87,10 @@ async fn send_source(
     name: &str,
     source: Source,
     draft: &Value,
+    implied: Option<ImageFormat>,
 ) -> Result<ApiResponse> {
     let mut signals = Signals::watch()?;
-    let created = session.create(&NOUN, draft).await?;
+    let created = create(session, draft, implied).await?;
     let task = created.task.as_deref();
     let upload = Upload { session, name, task };
     let sent = tokio::select! {

@@ -49,6 +49,9 @@ pub struct RecallArgs {
     /// Name of the volume
     #[arg(value_name = "VOLUME")]
     name: String,
+    /// Write zeros in place of damaged data, and list the lost ranges
+    #[arg(long)]
+    skip_damaged: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -104,7 +107,13 @@ pub async fn archive(session: &Session, args: ArchiveArgs) -> Result<()> {
 }
 
 pub async fn recall(session: &Session, args: RecallArgs) -> Result<()> {
-    perform(session, &args.name, ("recall", "recalled"), &json!({}), &args.wait).await
+    let mut body = json!({});
+    put(&mut body, "skip_damaged", args.skip_damaged.then_some(true));
+    perform(session, &args.name, ("recall", "recalled"), &body, &args.wait).await?;
+    if args.skip_damaged && !args.wait.no_wait {
+        crate::backup::restore::note_lost(session, &args.name).await?;
+    }
+    Ok(())
 }
 
 async fn perform(

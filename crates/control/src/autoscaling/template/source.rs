@@ -8,7 +8,7 @@ use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::storage::image::{ImageSource, ImageSpec, VmCopy};
 use novacron_model::storage::pool;
-use novacron_model::{Error, Image, Name, Object, Result, Vm, Volume, key};
+use novacron_model::{Error, Image, Name, Object, Result, Template, Vm, Volume, key};
 use novacron_store::{Txn, object};
 use uuid::Uuid;
 
@@ -20,9 +20,11 @@ use crate::storage::{image, snapshot};
 /// The label of an image that holds a template's disks. Its value is the template's name.
 const IMAGE_LABEL: &str = "template";
 
-pub(super) fn is_copy_for(image: &Object<Image>, template: &str) -> bool {
+/// Whether the image was copied for this template, and not for an earlier one of its name.
+pub(super) fn is_copy_for(image: &Object<Image>, template: &Object<Template>) -> bool {
     matches!(image.spec.source, ImageSource::Vm(_))
-        && image.meta.labels.get(IMAGE_LABEL).is_some_and(|name| name == template)
+        && image.meta.labels.get(IMAGE_LABEL).is_some_and(|name| name == template.name())
+        && image.meta.created >= template.meta.created
 }
 
 /// Replaces the definition in `spec` with that of `spec.from`. Returns the uids of the image and of
@@ -103,13 +105,13 @@ fn copy_disks(
     let original = original.map(|name| object::get::<Image>(request.state, project, name));
     let os = original.transpose()?.flatten().map(|image| image.spec.os).unwrap_or_default();
     let pool = Name::new(pool::DEFAULT)?;
-    let spec = ImageSpec { source: ImageSource::Vm(copy), sha256: None, pool, os };
+    let spec = ImageSpec { source: ImageSource::Vm(copy), sha256: None, format: None, pool, os };
     image::import(request, txn, Draft { meta, spec })
 }
 
 /// Removes the settings that are specific to one VM, except its volumes.
 fn clear_unique_fields(spec: &mut VmSpec) {
-    spec.protected = false;
+    (spec.protected, spec.smbios_uuid) = (false, None);
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname = None;
     }
@@ -128,6 +130,7 @@ pub(super) fn unique_field(spec: &VmSpec) -> Option<String> {
     let nic = nics.position(|(given, shared)| given != shared);
     disk.map(|position| format!("disks[{position}].volume"))
         .or_else(|| nic.map(|position| format!("nics[{position}]")))
+        .or_else(|| spec.smbios_uuid.map(|_| "smbios_uuid".to_owned()))
         .or_else(|| spec.protected.then(|| "protected".to_owned()))
         .or_else(|| (spec.cloud_init != shared.cloud_init).then(|| "cloud_init.hostname".into()))
 }

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use novacron_model::backup::dr_plan::{DrPlanState, DrReadiness, DrVm, RecoveryPoint};
 use novacron_model::backup::job::{BackupJobSpec, BackupOperation};
+use novacron_model::backup::order::is_future;
 use novacron_model::backup::repository::RepositoryState;
 use novacron_model::{Backup, BackupJob, DrPlan, Level, Name, Object, Repository, Result, Time};
 use novacron_store::object;
+use uuid::Uuid;
 
-use crate::backup::controller::{Controller, usable_since};
+use crate::backup::controller::{Controller, newest_usable, usable_since};
 
 /// Each VM's newest usable backup in the plan's repository, by the VM's name.
 pub(super) fn newest_backups(
@@ -16,17 +18,25 @@ pub(super) fn newest_backups(
     plan: &Object<DrPlan>,
     before: Option<Time>,
 ) -> BTreeMap<Name, Object<Backup>> {
-    let mut backups = object::list::<Backup>(controller.state, Some(controller.scope()));
-    backups.retain(|backup| {
-        backup.spec.repository == plan.spec.repository
-            && usable_since(backup).is_some_and(|taken| before.is_none_or(|limit| taken <= limit))
-    });
-    backups.sort_by_key(usable_since);
-    let mut newest = BTreeMap::new();
-    for backup in backups {
-        newest.insert(backup.spec.vm.clone(), backup);
+    let backups = object::list::<Backup>(controller.state, Some(controller.scope()));
+    let mut by_uid: BTreeMap<Uuid, Vec<&Object<Backup>>> = BTreeMap::new();
+    for backup in backups.iter().filter(|backup| backup.spec.repository == plan.spec.repository) {
+        let data = backup.status.data.as_ref().filter(|data| !data.is_archive);
+        if let Some(data) = data.filter(|data| before.is_none_or(|limit| data.taken <= limit)) {
+            by_uid.entry(data.vm_uid).or_default().push(backup);
+        }
     }
-    newest
+    // A VM that was renamed must not stand in for the one that has its name now.
+    let now = controller.now;
+    let mut newest = Vec::new();
+    for backups in by_uid.values() {
+        let times = backups.iter().copied().filter_map(usable_since);
+        let last_credible = times.filter(|time| !is_future(*time, now)).max();
+        newest.extend(newest_usable(backups, now).map(|backup| (last_credible, backup)));
+    }
+    // Of several VMs with one name, the one that was backed up last is inserted last.
+    newest.sort_by_key(|(last_credible, backup)| (*last_credible, usable_since(backup)));
+    newest.into_iter().map(|(_, backup)| (backup.spec.vm.clone(), backup.clone())).collect()
 }
 
 pub(super) fn update(
@@ -46,7 +56,9 @@ pub(super) fn update(
         }
     };
     new.vms = plan.spec.vms.iter().map(point).collect();
-    new.recovery_point = new.vms.iter().map(|point| point.taken).min().flatten();
+    let known_age =
+        |point: &RecoveryPoint| point.taken.filter(|time| !is_future(*time, controller.now));
+    new.recovery_point = new.vms.iter().map(known_age).min().flatten();
     let deadline = new.recovery_point.zip(plan.spec.rpo_target).map(|(time, rpo)| time.plus(rpo));
     new.rpo_missed = deadline.is_some_and(|deadline| deadline < controller.now);
     let problem = |readiness: &DrReadiness| readiness.scanned.and(readiness.problem());
@@ -71,6 +83,8 @@ fn scan(controller: &mut Controller<'_>, plan: &Object<DrPlan>, readiness: &mut 
         }
         return;
     }
+    // A run would take a scan from a clock that was ahead for its own.
+    readiness.scanned.take_if(|scanned| is_future(*scanned, now));
     let run_started = plan.status.run.as_ref().map(|run| run.started);
     let is_current = readiness.generation == plan.meta.generation
         && readiness.scanned >= run_started

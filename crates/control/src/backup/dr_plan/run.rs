@@ -6,6 +6,7 @@ use novacron_model::backup::boot_test::BootTestSpec;
 use novacron_model::backup::dr_plan::{
     DrMode, DrReadiness, DrRun, DrRunVm, DrVmState, MeasuredRto, RestorePurpose,
 };
+use novacron_model::backup::order::is_future;
 use novacron_model::backup::restore::BackupRestoreRequest;
 use novacron_model::backup::{DEFINITION, VmDefinition};
 use novacron_model::request::DraftMeta;
@@ -44,6 +45,10 @@ fn recover(
     readiness: &DrReadiness,
     run: &mut DrRun,
 ) {
+    // Without this, a run from a clock that was ahead would wait for its scan until that time.
+    if is_future(run.started, controller.now) {
+        run.started = controller.now;
+    }
     let elapsed = controller.now.since(run.started);
     let is_cancelled = controller.is_cancelled(run.task);
     for entry in run.vms.iter_mut().filter(|entry| is_open(entry)) {

@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 
 use novacron_model::backup::boot_test;
 use novacron_model::backup::policy::CoveredVm;
-use novacron_model::{Level, Name, Object, Result, Seconds, Time, Vm};
+use novacron_model::{Backup, Level, Name, Object, Result, Seconds, Time, Vm};
 use novacron_store::object;
 use uuid::Uuid;
 
 use super::PolicyPass;
-use crate::backup::controller::usable_since;
+use crate::backup::controller::{newest_usable, usable_since};
 
 /// How far the clock of a node may differ from that of the leader.
 const CLOCK_SKEW: Seconds = Seconds(30);
 
 impl PolicyPass<'_> {
     pub(super) fn selects(&self, vm: &Object<Vm>) -> bool {
-        let labels = &vm.meta.labels;
-        self.policy.spec.selector.iter().all(|(key, value)| labels.get(key) == Some(value))
+        let (labels, spec) = (&vm.meta.labels, &self.policy.spec);
+        spec.selector.iter().all(|(key, value)| labels.get(key) == Some(value))
             && !labels.contains_key(boot_test::LABEL)
-            && !vm.spec.disks.is_empty()
+            && vm.spec.disks.iter().any(|disk| !spec.exclude_disks.contains(&disk.name))
             && vm.meta.deleting.is_none()
     }
 
@@ -49,14 +49,17 @@ impl PolicyPass<'_> {
 
     /// The instant of each VM's newest usable backup in a repository.
     fn newest_backups(&self, repository: Option<&Name>) -> BTreeMap<Uuid, Time> {
-        let mut newest = BTreeMap::new();
-        for backup in self.backups.iter().filter(|it| Some(&it.spec.repository) == repository) {
-            if let Some((data, taken)) = backup.status.data.as_ref().zip(usable_since(backup)) {
-                let time = newest.entry(data.vm_uid).or_insert(taken);
-                *time = taken.max(*time);
+        let mut by_vm: BTreeMap<Uuid, Vec<&Object<Backup>>> = BTreeMap::new();
+        for backup in &self.backups {
+            let is_wanted = Some(&backup.spec.repository) == repository;
+            if let Some(data) = backup.status.data.as_ref().filter(|_| is_wanted) {
+                by_vm.entry(data.vm_uid).or_default().push(backup);
             }
         }
-        newest
+        let newest = |(uid, backups): (Uuid, Vec<&Object<Backup>>)| {
+            Some((uid, usable_since(newest_usable(&backups, self.controller.now)?)?))
+        };
+        by_vm.into_iter().filter_map(newest).collect()
     }
 
     pub(super) fn update_coverage(&mut self) -> Result<()> {

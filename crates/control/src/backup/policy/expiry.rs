@@ -1,26 +1,34 @@
 //! The step of a policy's run that deletes the backups beyond its retention.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use novacron_model::backup::boot_test::BootTestState;
-use novacron_model::backup::policy::PolicyRun;
+use novacron_model::backup::policy::{PolicyRun, RetentionDecision};
 use novacron_model::{Backup, Level, Name, Object, Result, Seconds, Time};
 use novacron_store::Txn;
 use uuid::Uuid;
 
 use super::PolicyPass;
-use crate::backup::controller::usable_since;
+use crate::backup::controller::{newest_usable, usable_since};
+use crate::backup::{find_by_id, pin, repository};
 use crate::storage::{storage_placement, volume_copy};
 
 /// How long a run waits for its deletions before it prunes without them.
 const DELETION_TIMEOUT: Seconds = Seconds(600);
+const ORIGINAL_KEPT: &str = "original is kept";
 
 impl PolicyPass<'_> {
     /// Deletes one expired backup. Returns `true` once none is left and the deletions have ended.
     pub(super) fn expire(&mut self, run: &mut PolicyRun) -> Result<bool> {
-        for backup in self.expired_backups(run.started)? {
+        for decision in self.decide_retention(run.started)? {
+            let expired = Some(&decision.backup).filter(|_| decision.kept_by.is_empty());
+            let Some(backup) = expired.and_then(|name| self.controller.get::<Backup>(name)) else {
+                continue;
+            };
             let deleted = self.controller.submit(|request| {
                 let mut txn = Txn::new();
+                repository::check_distinct(request.state, &backup.spec.repository)?;
                 volume_copy::require_no_copies(request.state, &mut txn, &backup)?;
                 storage_placement::mark_for_deletion(request, &mut txn, &backup)?;
                 Ok((txn, ()))
@@ -47,59 +55,107 @@ impl PolicyPass<'_> {
         Ok(true)
     }
 
-    fn expired_backups(&self, run_started: Time) -> Result<Vec<Object<Backup>>> {
-        let spec = &self.policy.spec;
-        let present = || self.backups.iter().filter(|backup| backup.meta.deleting.is_none());
-        // Another cluster with a policy of the same name may use the same repository.
-        let own_vms: BTreeSet<Uuid> =
-            self.backups.iter().filter_map(|it| Some(it.status.source?.vm_uid)).collect();
-        let mut groups: BTreeMap<(&Name, Uuid), Vec<&Object<Backup>>> = BTreeMap::new();
-        for backup in present() {
-            let repository = &backup.spec.repository;
-            let is_managed =
-                *repository == spec.repository || Some(repository) == spec.replicate_to.as_ref();
-            let data = backup.status.data.as_ref().filter(|it| own_vms.contains(&it.vm_uid));
-            if let Some(data) = data.filter(|_| is_managed) {
-                groups.entry((repository, data.vm_uid)).or_default().push(backup);
+    /// What a prune would keep. A replica expires after its original, in the same run.
+    pub(super) fn preview_retention(&self) -> Result<Vec<RetentionDecision>> {
+        let mut decisions = self.decide_retention(self.controller.now)?;
+        let id_of = |decision: &RetentionDecision| {
+            self.controller.get::<Backup>(&decision.backup)?.status.stored_id()
+        };
+        let expired = decisions.iter().filter(|decision| decision.kept_by.is_empty());
+        let expired: BTreeSet<Uuid> = expired.filter_map(id_of).collect();
+        for decision in &mut decisions {
+            if id_of(decision).is_some_and(|id| expired.contains(&id)) {
+                decision.kept_by.retain(|reason| reason != ORIGINAL_KEPT);
             }
         }
-        let originals: BTreeSet<Uuid> =
-            present().filter(|it| it.spec.repository == spec.repository).filter_map(id).collect();
-        let is_old_failure =
-            |it: &&Object<Backup>| it.status.error.is_some() && it.meta.created < run_started;
-        let mut expired: Vec<&Object<Backup>> =
-            present().filter(|it| it.status.data.is_none()).filter(is_old_failure).collect();
-        for ((repository, _), backups) in groups {
-            let kept = self.kept_times(&backups)?;
-            expired.extend(backups.into_iter().filter(|backup| {
-                // The next replication would copy it again.
-                let has_original = *repository != spec.repository
-                    && id(backup).is_some_and(|id| originals.contains(&id));
-                !has_original && taken(backup).is_some_and(|taken| !kept.contains(&taken))
-            }));
-        }
-        Ok(expired.into_iter().cloned().collect())
+        Ok(decisions)
     }
 
-    /// Damaged backups do not displace intact ones, and the newest backup that has booted stays.
-    fn kept_times(&self, backups: &[&Object<Backup>]) -> Result<BTreeSet<Time>> {
+    /// What keeps each of the policy's backups. A failed one stays until the next run.
+    fn decide_retention(&self, run_started: Time) -> Result<Vec<RetentionDecision>> {
+        let mut groups: BTreeMap<(&Name, Option<Uuid>), Vec<&Object<Backup>>> = BTreeMap::new();
+        for backup in self.backups.iter().filter(|backup| backup.meta.deleting.is_none()) {
+            let vm_uid = backup.status.data.as_ref().map(|data| data.vm_uid);
+            groups.entry((&backup.spec.repository, vm_uid)).or_default().push(backup);
+        }
+        let sources = self.backups.iter().filter_map(|backup| backup.status.source.as_ref());
+        let own_vms: BTreeSet<Uuid> = sources.map(|source| source.vm_uid).collect();
+        let mut decisions = Vec::new();
+        for backups in groups.values() {
+            let rules = self.apply_rules(backups)?;
+            for backup in backups {
+                let by_rule = taken(backup).and_then(|time| rules.get(&time));
+                let mut kept_by = by_rule.cloned().unwrap_or_default();
+                kept_by.extend(self.exemption(backup, &own_vms, run_started));
+                decisions.push(RetentionDecision {
+                    backup: Name::new(backup.name())?,
+                    vm: backup.spec.vm.clone(),
+                    repository: backup.spec.repository.clone(),
+                    taken_at: taken(backup),
+                    kept_by: kept_by.into_iter().map(str::to_owned).collect(),
+                });
+            }
+        }
+        decisions
+            .sort_by_key(|row| (row.repository.clone(), row.vm.clone(), Reverse(row.taken_at)));
+        Ok(decisions)
+    }
+
+    /// Why the retention rules do not apply to a backup.
+    fn exemption(
+        &self,
+        backup: &Object<Backup>,
+        own_vms: &BTreeSet<Uuid>,
+        run_started: Time,
+    ) -> Option<&'static str> {
+        let (spec, repository) = (&self.policy.spec, &backup.spec.repository);
+        let Some(data) = &backup.status.data else {
+            let is_old = backup.status.error.is_some() && backup.meta.created < run_started;
+            return (!is_old).then_some("part of the current run");
+        };
+        if pin::is_pinned(backup) {
+            return Some("pinned");
+        }
+        if *repository == spec.repository {
+            // Its labels are those of its creation, which a user may have changed since.
+            return backup.status.source.is_none().then_some("found by a scan");
+        }
+        if Some(repository) != spec.replicate_to.as_ref() {
+            return Some("in another repository");
+        }
+        // Another cluster with a policy of the same name may use the same repository.
+        if !own_vms.contains(&data.vm_uid) {
+            return Some("found by a scan");
+        }
+        let (state, project) = (self.controller.state, self.controller.scope());
+        let original = find_by_id(state, project, &spec.repository, data.id);
+        original.filter(|original| original.meta.deleting.is_none()).map(|_| ORIGINAL_KEPT)
+    }
+
+    /// The rules that keep each time. Damaged backups do not displace intact ones. The backup that
+    /// was taken last stays whatever its clock showed, as does the newest that has booted.
+    fn apply_rules(
+        &self,
+        backups: &[&Object<Backup>],
+    ) -> Result<BTreeMap<Time, Vec<&'static str>>> {
         let (spec, now) = (&self.policy.spec, self.controller.now);
         let all = backups.iter().copied().filter_map(taken).collect();
         let intact = backups.iter().copied().filter_map(usable_since).collect();
         let mut kept = spec.keep.select(&spec.schedule, &all, now)?;
         kept.extend(spec.keep.select(&spec.schedule, &intact, now)?);
-        let has_booted = |backup: &&Object<Backup>| {
-            backup.status.boot_test.as_ref().is_some_and(|it| it.state == BootTestState::Passed)
-        };
-        kept.extend(backups.iter().copied().filter(has_booted).filter_map(usable_since).max());
+        let mut booted = backups.to_vec();
+        booted.retain(|backup| {
+            backup.status.boot_test.as_ref().is_some_and(|test| test.state == BootTestState::Passed)
+        });
+        for (backups, reason) in [(backups, "newest"), (&booted[..], "newest that booted")] {
+            if let Some(time) = newest_usable(backups, now).and_then(taken) {
+                kept.entry(time).or_insert_with(|| vec![reason]);
+            }
+        }
         Ok(kept)
     }
 }
 
 fn taken(backup: &Object<Backup>) -> Option<Time> {
     backup.status.data.as_ref().map(|data| data.taken)
-}
-
-fn id(backup: &Object<Backup>) -> Option<Uuid> {
-    backup.status.data.as_ref().map(|data| data.id)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use novacron_model::backup::boot_test::BootTestSpec;
 use novacron_model::backup::job::{BackupJobSpec, BackupOperation};
-use novacron_model::backup::policy::{LABEL, PolicyRun, PolicyStep, PolicyVmState};
+use novacron_model::backup::policy::{LABEL, PolicyRun, PolicyStep, PolicyVmState, UID_LABEL};
 use novacron_model::{BackupJob, BootTest, Bytes, Level, Name, Result, Seconds, Time};
 use uuid::Uuid;
 
@@ -125,12 +125,15 @@ impl PolicyPass<'_> {
         let mut stored = self.backups.iter().filter(|it| it.status.data.is_some());
         let has_data =
             run.step == PolicyStep::CheckQuota || stored.any(|it| it.spec.repository == *source);
-        let selector = is_sync.then(|| (LABEL.to_owned(), self.policy.name().to_owned()));
+        let mut selector = if is_sync { self.labels() } else { BTreeMap::new() };
+        if self.backups.iter().any(|backup| !backup.meta.labels.contains_key(UID_LABEL)) {
+            selector.remove(UID_LABEL);
+        }
         has_data.then(|| BackupJobSpec {
             keys: vec![spec.key.clone()],
             bandwidth: spec.bandwidth.filter(|_| operation != BackupOperation::Prune),
             from: is_sync.then(|| primary.clone()),
-            selector: selector.into_iter().collect(),
+            selector,
             ..BackupJobSpec::new(operation, repository.clone())
         })
     }

@@ -1,9 +1,7 @@
 //! The step of a policy's run that backs up its VMs, a few at a time and with retries.
 
-use std::collections::BTreeMap;
-
 use novacron_model::backup::BackupSpec;
-use novacron_model::backup::policy::{LABEL, PolicyRun, PolicyRunVm, PolicyVmState};
+use novacron_model::backup::policy::{PolicyRun, PolicyRunVm, PolicyVmState};
 use novacron_model::{Backup, Code, Error, Level, Result, Seconds, Vm};
 use novacron_store::Txn;
 
@@ -67,25 +65,24 @@ impl PolicyPass<'_> {
     }
 
     fn start_backup(&mut self, entry: &mut PolicyRunVm, concurrent: u32) -> Result<()> {
-        let (name, spec) = (self.policy.name(), &self.policy.spec);
+        let spec = &self.policy.spec;
         entry.attempts += 1;
         if let Some(quota) = spec.quota.filter(|quota| self.maintenance.usage >= *quota) {
             let usage = self.maintenance.usage;
             let message = format!("the backups take {usage}, and the policy's quota is {quota}");
             return Err(Error::new(Code::Exhausted, message));
         }
+        let mut exclude_disks = spec.exclude_disks.clone();
         if let Some(vm) = self.controller.get::<Vm>(&entry.name) {
             self.controller.check_node(&vm)?;
+            exclude_disks.retain(|name| vm.spec.disks.iter().any(|disk| disk.name == *name));
         }
         let backup = BackupSpec {
-            vm: entry.name.clone(),
-            repository: spec.repository.clone(),
-            key: spec.key.clone(),
             bandwidth: bandwidth_share(spec, concurrent),
-            rescan: false,
-            scratch_limit: None,
+            exclude_disks,
+            ..BackupSpec::new(entry.name.clone(), spec.repository.clone(), spec.key.clone())
         };
-        let labels = BTreeMap::from([(LABEL.to_owned(), name.to_owned())]);
+        let labels = self.labels();
         let (backup, task) =
             self.controller.create::<Backup>(entry.name.as_str(), labels, backup)?;
         (entry.state, entry.retry_at) = (PolicyVmState::Running, None);

@@ -8,9 +8,9 @@
 use novacron_model::cluster::member::{Awaited, MemberRole};
 use novacron_model::compute::vm::{Placement, start_era};
 use novacron_model::{Kind, Level, Member, Result, Time, Vm, Volume, key};
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{Snapshot, Txn, object, version};
 
-use super::numbers;
+use super::{numbers, unfinished};
 use crate::compute::migration;
 use crate::compute::vm::PLACEMENT;
 use crate::events::{self, EventDraft};
@@ -33,6 +33,10 @@ pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
         }
     }
     start_eras(&mut txn, state, now)?;
+    // A member with an older binary may return.
+    if version::active(state.state()) >= version::VOLUME_SEARCH {
+        unfinished::stop_all(&mut txn, state, now)?;
+    }
     let text = format!("the cluster was recovered from the replica on node \"{survivor}\"");
     let (actor, level, kind) = (events::CONTROL, Level::Warning, "cluster.recovered");
     events::note(&mut txn, now, EventDraft { actor, level, kind, object: None, text })?;

@@ -3,7 +3,7 @@
 //! that the other writes, so no member is ever behind the active version.
 
 use novacron_model::cluster::ClusterVersion;
-use novacron_model::{Error, Level, Member, Name, Object, Result, key};
+use novacron_model::{Error, Level, Member, Name, Object, Result, Time, key};
 use novacron_store::version::{ACTIVE, FIRST, active};
 use novacron_store::{Key, Precondition, Put, Snapshot, Txn, object};
 
@@ -60,6 +60,23 @@ pub fn report_version(state: &Snapshot, node: &Name, supported: u32) -> Result<T
     Ok(txn)
 }
 
+/// Makes `version` the active one. Every member must support it.
+pub(super) fn raise(
+    txn: &mut Txn,
+    state: &Snapshot,
+    version: u32,
+    actor: &str,
+    now: Time,
+) -> Result<()> {
+    set_active(txn, version)?;
+    if version >= novacron_store::version::PROFILES {
+        crate::compute::profile::create_built_in(txn, state, now)?;
+    }
+    let text = format!("cluster version {version} was activated");
+    let (level, kind) = (Level::Info, "cluster.activated");
+    events::note(txn, now, EventDraft { actor, level, kind, object: None, text })
+}
+
 /// Activates the newest version if every member supports it, and returns the new version status.
 pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
     let (state, mut txn) = (request.state, Txn::new());
@@ -76,13 +93,7 @@ pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
             require_unchanged_record(&mut txn, state, &key::section(&member_key, VERSION));
         }
         numbers::touch(&mut txn, state)?;
-        set_active(&mut txn, newest)?;
-        if newest >= novacron_store::version::PROFILES {
-            crate::compute::profile::create_built_in(&mut txn, state, request.now)?;
-        }
-        let text = format!("cluster version {newest} was activated");
-        let (actor, level, kind) = (request.actor, Level::Info, "cluster.activated");
-        events::note(&mut txn, request.now, EventDraft { actor, level, kind, object: None, text })?;
+        raise(&mut txn, state, newest, request.actor, request.now)?;
     }
     Ok((Admitted::done(txn), ClusterVersion::of(newest, newest, behind)))
 }

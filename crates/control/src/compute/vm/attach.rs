@@ -169,6 +169,7 @@ pub fn detach(
         let message = format!("volume \"{volume}\" is not attached to VM \"{vm}\"");
         return Err(Error::conflict(message).at("volume"));
     };
+    check_not_protected(vm, &found_volume)?;
     check_not_in_snapshot(request.state, vm, &found_volume)?;
     crate::backup::restore::check_not_being_written(&found_volume)?;
     let mut new = vm.clone();
@@ -205,6 +206,21 @@ pub fn detach(
         request.record_event(&mut txn, "volume.leaving", &reference, text)?;
     }
     start_volume_task(request, txn, Action::Detach, &found_volume, &new)
+}
+
+/// A protected VM keeps its first disk, and the disks that would be deleted with it.
+fn check_not_protected(vm: &Object<Vm>, volume: &Object<Volume>) -> Result<()> {
+    let (name, vm_name) = (volume.name(), vm.name());
+    let is_part_of_vm = vm.spec.disks.iter().enumerate().any(|(position, disk)| {
+        disk.volume.as_ref().is_some_and(|own| own.as_str() == name)
+            && (disk.owned || position == 0)
+    });
+    if !vm.spec.protected || !is_part_of_vm || volume.status.is_read_only() {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("volume \"{name}\" belongs to the protected VM \"{vm_name}\""))
+        .at("volume")
+        .hint(format!("remove the protection with `novacron set {vm_name} --protected false`")))
 }
 
 /// Creates a task for the volume that also watches the VM. Its `order` is the VM's generation.

@@ -13,7 +13,7 @@ use novacron_model::{Error, Name, Object, Result, Snapshot, Task, Vm, Volume, ke
 use novacron_store::{Txn, object};
 
 use super::create::attach_all;
-use super::{disks, hardware, is_stopped};
+use super::{copy_identity, disks, hardware, is_stopped};
 use crate::admission::{Admitted, ProjectRef, Request, check_not_deleting, require_unchanged};
 use crate::storage::{volume, volume_copy};
 use crate::task;
@@ -31,11 +31,11 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     let project = request.project_ref()?;
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(project.uid), vm);
-    let draft = DraftMeta {
-        name: body.name.to_string(),
-        labels: vm.meta.labels.clone(),
-        annotations: vm.meta.annotations.clone(),
-    };
+    let mut labels = vm.meta.labels.clone();
+    let selected =
+        copy_identity::choose_labels(request.state, &project, &mut labels, body.no_labels);
+    let draft =
+        DraftMeta { name: body.name.to_string(), labels, annotations: vm.meta.annotations.clone() };
     let meta = request.new_meta::<Vm>(&mut txn, draft).map_err(|error| error.at("name"))?;
     let temporary = match &body.snapshot {
         None if !is_stopped(vm) && !vm.spec.disks.is_empty() => {
@@ -44,6 +44,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
         _ => None,
     };
     let (mut spec, mut log) = spec_from(vm, body.run);
+    log.extend(selected);
     log.extend(temporary.as_ref().map(|temporary| {
         format!("temporary snapshot \"{}\" is taken for the clone", temporary.name())
     }));
@@ -71,7 +72,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
 
 /// The clone's spec, and log lines that describe what was not cloned.
 fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
-    let mut spec = VmSpec { run, protected: false, ..vm.spec.clone() };
+    let mut spec = VmSpec { run, protected: false, smbios_uuid: None, ..vm.spec.clone() };
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname = None;
     }

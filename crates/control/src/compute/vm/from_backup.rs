@@ -1,8 +1,9 @@
-//! Creates a VM from a backup. Like a clone, it gets a new uid and new MAC addresses.
+//! Creates a VM from a backup. Like a clone, it gets a new uid, and by default a new identity.
 //!
 //! The definition comes from a repository, so it is validated like a user's request. References
 //! that the project cannot resolve are dropped if the VM works without them.
 
+use novacron_model::backup::dr_plan::RestorePurpose;
 use novacron_model::backup::restore::BackupRestoreRequest;
 use novacron_model::backup::{DEFINITION, VmDefinition};
 use novacron_model::compute::driver::{Capability, Driver};
@@ -10,19 +11,22 @@ use novacron_model::compute::vm::{Disk, Ha, VmNodeSelector, VmSpec, VmStatus};
 use novacron_model::request::DraftMeta;
 use novacron_model::task::{Action, LogLine};
 use novacron_model::{
-    Backup, DeviceClass, Error, Group, Image, Name, Network, Node, Object, Result, Task, Vm, key,
-    network,
+    Backup, DeviceClass, Error, Group, Image, Name, Network, Node, Object, Result, Task, Vm,
+    Volume, key, network,
 };
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::create::attach_all;
-use super::{check, disks, ha, hardware, ports, schedule};
+use super::{check, copy_identity, disks, ha, hardware, ports, schedule};
 use crate::admission::{ProjectRef, Request};
 use crate::backup::boot_test;
 use crate::backup::restore::RestoreSource;
 use crate::network::port::address_row;
 use crate::{reference, task};
+
+/// The upper bound of the numeric suffix for a volume whose name is taken.
+const SUFFIX_MAX: u32 = 1000;
 
 /// Adds the VM and its volumes to `txn`, and returns its task.
 pub(crate) fn create_from_backup(
@@ -38,12 +42,15 @@ pub(crate) fn create_from_backup(
         })?;
     spec.driver.require(Capability::Backups)?;
     spec.container = None;
+    let mut log = copy_identity::choose_labels(state, &project, &mut labels, source.body.no_labels);
+    let excluded = backup.spec.exclude_disks.iter();
+    log.extend(excluded.map(|disk| format!("disk \"{disk}\" was excluded from the backup")));
     boot_test::adapt_definition(source.body.purpose, backup.name(), &mut spec, &mut labels);
     let name = source.body.name.as_ref().unwrap_or(&backup.spec.vm);
     let draft = DraftMeta { name: name.to_string(), labels, ..DraftMeta::default() };
-    let meta = request.new_meta::<Vm>(txn, draft).map_err(|error| {
-        error.at("name").hint("choose another name with --as, or use --in-place")
-    })?;
+    let meta = request
+        .new_meta::<Vm>(txn, draft)
+        .map_err(|error| error.at("name").hint("choose another name with --as"))?;
     spec.run = source.body.run;
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname.take_if(|_| *name != backup.spec.vm);
@@ -51,21 +58,18 @@ pub(crate) fn create_from_backup(
     }
     resolve_boot_image(state, txn, &project, &spec)?;
     connect_nics(&mut spec, source.body)?;
-    let mut log = drop_missing_references(state, &project, &mut spec)?;
-    log.extend(drop_unavailable_addresses(state, &project, &mut spec)?);
-    log.extend(drop_unavailable_macs(state, &project, &mut spec));
-    log.extend(drop_unavailable_ports(state, &project, &mut spec));
-    let rows = hardware::rows(state, txn, &project, &mut spec, None)?;
-    let mut disks = disks::Disks::default();
-    let mut targets = Vec::new();
-    for disk in &mut spec.disks {
-        let volume_name = Name::new(format!("{name}-{}", disk.name)).map_err(|it| it.at("name"))?;
-        let stored = source.disk(&disk.name)?;
-        disks.created.push(source.new_volume(request, txn, stored, volume_name.to_string())?);
-        targets.push((disk.name.clone(), volume_name.clone()));
-        let (volume, owned) = (Some(volume_name), true);
-        *disk = Disk { volume, owned, size: None, pool: None, image: None, ..disk.clone() };
+    let mut rows = Vec::new();
+    if source.body.keep_identity {
+        rows.push(copy_identity::keep(state, txn, &project, &mut spec, source.data.vm_uid)?);
+    } else {
+        spec.smbios_uuid = None;
+        log.extend(drop_unavailable_macs(state, &project, &mut spec));
     }
+    log.extend(drop_missing_references(state, &project, &mut spec)?);
+    log.extend(drop_unavailable_addresses(state, &project, &mut spec)?);
+    log.extend(drop_unavailable_ports(state, &project, &mut spec));
+    rows.extend(hardware::rows(state, txn, &project, &mut spec, None)?);
+    let (disks, targets) = create_volumes(request, txn, source, name, &mut spec)?;
     if spec.ha != Ha::None && ha::check(state, &project, &spec, &disks.created).is_err() {
         spec.ha = Ha::None;
         log.push("high availability is off, because the disks are not on shared storage".into());
@@ -82,6 +86,38 @@ pub(crate) fn create_from_backup(
     let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
     object::put_section(txn, state, &task_key, "log", &log, Vec::new())?;
     Ok(task)
+}
+
+/// Gives each disk a new volume, and returns these with the pairs of disk and volume names. A
+/// volume that outlived the original VM also outlives this one.
+fn create_volumes(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    source: &RestoreSource<'_>,
+    vm: &Name,
+    spec: &mut VmSpec,
+) -> Result<(disks::Disks, Vec<(Name, Name)>)> {
+    let (state, scope) = (request.state, request.scope::<Volume>());
+    let mut disks = disks::Disks::default();
+    let mut targets: Vec<(Name, Name)> = Vec::new();
+    for disk in &mut spec.disks {
+        let stem = format!("{vm}-{}", disk.name);
+        let is_taken = |name: &String| {
+            state.get(&key::object::<Volume>(scope, name)).is_some()
+                || targets.iter().any(|(_, volume)| volume.as_str() == name)
+        };
+        let mut names = (2..SUFFIX_MAX).map(|number| format!("{stem}-{number}"));
+        let other = is_taken(&stem).then(|| names.find(|name| !is_taken(name))).flatten();
+        let name =
+            Name::new(other.unwrap_or_else(|| stem.clone())).map_err(|error| error.at("name"))?;
+        let stored = source.disk(&disk.name)?;
+        disks.created.push(source.new_volume(request, txn, stored, name.to_string())?);
+        targets.push((disk.name.clone(), name.clone()));
+        let owned = disk.owned || source.body.purpose == Some(RestorePurpose::Test);
+        *disk =
+            Disk { volume: Some(name), owned, size: None, pool: None, image: None, ..disk.clone() };
+    }
+    Ok((disks, targets))
 }
 
 fn check_spec(

@@ -82,6 +82,9 @@ fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
     if old.spec.driver != new.spec.driver {
         return Err(immutable_field("spec.driver").hint("create another VM"));
     }
+    if old.spec.smbios_uuid != new.spec.smbios_uuid {
+        return Err(immutable_field("spec.smbios_uuid"));
+    }
     let names_registry = new.spec.container.as_ref().is_some_and(|it| it.image.is_some());
     if old.spec.image != new.spec.image || (old.spec.image.is_some() && names_registry) {
         return Err(immutable_field("spec.image").hint("create another VM"));

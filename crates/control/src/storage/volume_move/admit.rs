@@ -34,6 +34,7 @@ pub(super) fn resolve(
         Error::invalid("pool", format!("pool \"{}\" does not exist", wanted.pool))
             .hint("see `novacron pool list`")
     })?;
+    crate::storage::volume_search::check_found(volume)?;
     let node = check_volume(state, volume, wanted)?;
     let project = ProjectRef::of(state, volume)?;
     let from = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;

@@ -64,8 +64,10 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Resul
     let (local, remote) = UnixStream::pair().map_err(no_pair)?;
     let remote = OwnedFd::from(remote.into_std().map_err(no_pair)?);
     let mut command = Command::new(qemu_img);
-    // The default cache mode of `convert` never flushes.
-    command.args(["convert", "-n", "-W", "-t", "writeback", "--image-opts", "--target-image-opts"]);
+    // The default cache mode of `convert` never flushes, and the result of its final flush is lost.
+    // Only a path can be flushed again, so Ceph must acknowledge each write instead.
+    let cache = if disk.source.path().is_some() { "writeback" } else { "none" };
+    command.args(["convert", "-n", "-W", "-t", cache, "--image-opts", "--target-image-opts"]);
     command.args(is_empty.then_some("--target-is-zero"));
     command.arg("driver=nbd,server.type=fd,server.str=0").arg(image_options(disk)?);
     let (child, source) = (spawn(command.stdin(remote), "qemu-img")?, disk.source.clone());

@@ -34,6 +34,7 @@ fn machine() -> Machine {
         tpm: false,
         paused: false,
         incoming: false,
+        smbios_uuid: None,
         slots: None,
     }
 }

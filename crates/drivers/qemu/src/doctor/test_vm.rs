@@ -117,6 +117,7 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: bool) -> Machine {
         tpm,
         paused: false,
         incoming: false,
+        smbios_uuid: None,
         slots: None,
     }
 }

@@ -78,6 +78,7 @@ impl Qemu {
             tpm: false,
             paused: false,
             incoming: false,
+            smbios_uuid: None,
             slots: None,
         }
     }

@@ -66,6 +66,7 @@ impl Fixture for Sim {
             tpm: false,
             paused: false,
             incoming: false,
+            smbios_uuid: None,
             slots: None,
         }
     }

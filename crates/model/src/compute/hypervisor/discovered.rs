@@ -8,8 +8,8 @@ use super::inventory::VmInfo;
 use super::to_label;
 use crate::error::{Code, Error, Result};
 use crate::kind::{
-    AgentWork, Allows, Area, Descriptor, KindId, ProjectDeletion, Rbac, Redaction, Visibility,
-    WriteCheck,
+    AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
+    Reference, Visibility, WriteCheck,
 };
 use crate::meta::{Kind, NameRule, ObjectRef, Scope};
 use crate::name::Name;
@@ -37,6 +37,7 @@ impl Kind for DiscoveredVm {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::NotInProject,
+        references: &[Reference::new("hypervisor", KindId::Hypervisor, OnDelete::ByAdmission)],
         agent: AgentWork::None,
     };
     type Spec = DiscoveredVmSpec;

@@ -20,6 +20,11 @@ use crate::text::excerpt;
 pub struct MacAddress([u8; 6]);
 
 impl MacAddress {
+    /// The address of a NIC that sets none.
+    pub fn derived(vm: uuid::Uuid, nic: usize) -> Self {
+        Self(crate::network::addressing::mac(vm, nic))
+    }
+
     pub fn octets(self) -> [u8; 6] {
         self.0
     }

@@ -102,6 +102,7 @@ fn a_backup_that_vanishes_is_forgotten_by_other_clusters_and_damaged_on_its_own(
     let namespaces = directory.join("offsite/namespaces");
     let manifests = namespaces.join(&list_dir(&namespaces)[0]).join("backups");
     fs::remove_file(manifests.join(lost["status"]["data"]["id"].as_str().unwrap())).unwrap();
+    other.run(&["dr", "create", "shop", "--repository", "offsite", "--vm", "db"]);
     other.run(&["backup", "scan"]);
     assert_eq!(names(&other, &["backup", "list"]), ["kept"]);
     let message = own.fails_with(4, &["backup", "verify"]);

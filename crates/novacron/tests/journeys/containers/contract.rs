@@ -76,6 +76,7 @@ impl Fixture for Host {
             tpm: false,
             paused: false,
             incoming: false,
+            smbios_uuid: None,
             slots: None,
         }
     }

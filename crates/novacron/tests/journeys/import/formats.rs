@@ -131,3 +131,22 @@ fn a_dry_run_needs_no_disks_and_a_failed_import_leaves_nothing() {
     assert_eq!(daemon.json(&["list"]), json!([]));
     daemon.until(&["image", "list"], "no images", |images| *images == json!([]));
 }
+
+#[test]
+fn the_definition_decides_the_format_and_the_size_of_a_disk() {
+    let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
+    let [conf, volume] = ["100.conf", "vm-100-disk-0"].map(|name| dir.path().join(name));
+    fs::write(&conf, "memory: 64\nscsi0: local-lvm:vm-100-disk-0,size=1M\n").unwrap();
+    // The guest has written a qcow2 image to the start of its raw disk.
+    run_on_host("qemu-img", &["create", "-q", "-f", "qcow2", volume.to_str().unwrap(), "8M"]);
+    let import = ["import", conf.to_str().unwrap(), "app"];
+    let refusal = daemon.fails_with(1, &import);
+    assert!(refusal.contains("but the definition states 1"), "{refusal}");
+    daemon.until(&["image", "list"], "no images", |images| *images == json!([]));
+
+    let mut content = fs::read(&volume).unwrap();
+    content.resize(1 << 20, 0);
+    fs::write(&volume, &content).unwrap();
+    daemon.run(&import);
+    assert!(crate::backup::fixture::volume_content(&daemon, "app-root") == content);
+}

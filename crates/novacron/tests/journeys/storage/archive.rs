@@ -82,5 +82,5 @@ fn a_detached_volume_survives_kills_and_a_lost_repository() {
         daemon.run(&["volume", "delete", "data", "--yes"]);
     }
     let namespace = vault.join("namespaces").join(&list_dir(&vault.join("namespaces"))[0]);
-    eventually("no archive is left", || list_dir(&namespace.join("backups")).is_empty());
+    eventually("no archive is left", || list_dir(&namespace.join("backups")) == [".listed"]);
 }

@@ -28,7 +28,14 @@ struct Subject {
 pub async fn check(spec: &PoolSpec) {
     let dir = tempfile::tempdir().unwrap();
     let pools = HostPools::new(dir.path(), QemuImg::default(), Limits::default());
-    let opening = Opening { name: "test", uid: Uuid::now_v7(), spec, node: "a", was_opened: false };
+    let opening = Opening {
+        name: "test",
+        uid: Uuid::now_v7(),
+        spec,
+        node: "a",
+        was_opened: false,
+        all_pools: &[],
+    };
     let format = if spec.kind.is_block() { DiskFormat::Raw } else { DiskFormat::Qcow2 };
     let subject = Subject { pool: pools.open(&opening).await.unwrap(), format };
     let usage = subject.pool.usage().await.unwrap();

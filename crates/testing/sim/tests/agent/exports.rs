@@ -98,7 +98,7 @@ async fn a_vm_is_exported_and_uploaded_as_an_image_with_its_machine() {
 
     let pool = Name::new("default").unwrap();
     let source = ImageSource::Upload {};
-    let spec = ImageSpec { source, sha256: None, pool, os: String::new() };
+    let spec = ImageSpec { source, sha256: None, format: None, pool, os: String::new() };
     let task = fixture.user.create::<Image>("copy", spec).await.unwrap().unwrap();
     let located = |fixture: &Fixture| {
         fixture.user.get::<Image>("copy").unwrap().unwrap().status.location.is_some()

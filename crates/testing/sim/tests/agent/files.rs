@@ -13,7 +13,7 @@ use crate::fixture::Fixture;
 
 fn image(source: ImageSource) -> ImageSpec {
     let pool = Name::new("default").unwrap();
-    ImageSpec { source, sha256: None, pool, os: String::new() }
+    ImageSpec { source, sha256: None, format: None, pool, os: String::new() }
 }
 
 fn state(fixture: &Fixture, name: &str) -> ImageState {

@@ -261,7 +261,13 @@ async fn io_limits_apply_immediately_and_after_a_restart() {
 async fn a_medium_changes_while_the_guest_runs() {
     let (fixture, web) = fixture().await;
     let url = ImageSource::Url("https://images.example/setup.iso".into());
-    let spec = ImageSpec { source: url, sha256: None, pool: name("default"), os: String::new() };
+    let spec = ImageSpec {
+        source: url,
+        sha256: None,
+        format: None,
+        pool: name("default"),
+        os: String::new(),
+    };
     fixture.user.create::<Image>("setup", spec).await.unwrap();
     fixture
         .wait_until("the ISO", |fixture| {

@@ -30,7 +30,7 @@ async fn imported() -> (Fixture, SimNode, Uuid) {
 async fn import(fixture: &Fixture) -> Uuid {
     let source = ImageSource::Url("https://images.example/micro.tar".to_owned());
     let pool = Name::new("default").unwrap();
-    let spec = ImageSpec { source, sha256: None, pool, os: String::new() };
+    let spec = ImageSpec { source, sha256: None, format: None, pool, os: String::new() };
     let task = fixture.user.create::<Image>("micro", spec).await.unwrap().unwrap();
     assert_eq!(fixture.outcome(task).await, TaskState::Succeeded);
     image(fixture).meta.uid

@@ -509,6 +509,7 @@ async fn migration_does_not_overwrite_an_unrelated_file() {
         spec: &pool.spec,
         node: "n2",
         was_opened: false,
+        all_pools: &[],
     };
     let target_pool = fixture.machines[1].pools.open(&opening).await.unwrap();
     target_pool

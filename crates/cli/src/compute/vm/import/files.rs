@@ -1,28 +1,19 @@
-//! Finds a VM's definition and disks among local files.
-//!
-//! A definition may come from anyone, so its paths are never followed: a disk is looked up by its
-//! file name in one directory, unless the user names its path. Only an OVF package may have
-//! subdirectories.
+//! Reads a VM's definition from a local file or an OVA.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use novacron_model::compute::import::{ImportDisk, ImportFormat};
-use novacron_model::storage::image::descriptor::candidate_paths;
+use novacron_model::compute::import::ImportDisk;
 use novacron_model::text;
 
 use crate::failure::{Failure, Result};
-use crate::input::expand_home;
-use crate::table::one_line;
 
 /// Leaves space for the JSON escapes within the size limit of a request.
 const DEFINITION_BYTES_MAX: u64 = 800 << 10;
 /// A definition is recognized by this many bytes.
 const HEAD_BYTES: u64 = 64 << 10;
 const ENTRIES_MAX: usize = 4096;
-/// Volumes of LVM, ZFS and Ceph have no extension until they are exported.
-const EXTENSIONS: [&str; 5] = ["", ".qcow2", ".raw", ".img", ".vmdk"];
 
 pub struct Definition {
     pub text: String,
@@ -111,69 +102,6 @@ pub fn are_default_disks(descriptor: &str, disks: &[ImportDisk]) -> bool {
     found == wanted
 }
 
-/// The position and the file of each disk that has content. `given` are `DISK=PATH` options.
-pub fn locate(
-    format: ImportFormat,
-    disks: &[ImportDisk],
-    directory: &Path,
-    given: &[String],
-) -> Result<Vec<(usize, PathBuf)>> {
-    let mut paths = vec![None; disks.len()];
-    for option in given {
-        let (name, path) = option.split_once('=').unwrap_or((option, ""));
-        let position = disks.iter().position(|it| it.name.as_str() == name || it.slot == name);
-        let position = position.filter(|_| !path.is_empty()).ok_or_else(|| {
-            Failure::usage(format!("--disk {option} names no disk of the VM and its path"))
-                .hint("--dry-run lists the disks; write --disk NAME=PATH")
-        })?;
-        let path = expand_home(Path::new(path));
-        if !path.exists() {
-            return Err(Failure::usage(format!("{} does not exist", path.display())));
-        }
-        paths[position] = Some(path);
-    }
-    let mut found: Vec<(usize, PathBuf)> = Vec::new();
-    for (position, (disk, path)) in disks.iter().zip(paths).enumerate() {
-        let path = match (path, &disk.source) {
-            (Some(path), _) => path,
-            (None, Some(_)) => find(format, disk, directory)?,
-            (None, None) => continue,
-        };
-        // Volumes on different storages may have the same name.
-        let same =
-            found.iter().find(|(other, it)| *it == path && disks[*other].source != disk.source);
-        if let Some((other, _)) = same {
-            let (first, second) = (&disks[*other].name, &disk.name);
-            let message =
-                format!("disks \"{first}\" and \"{second}\" both match {}", path.display());
-            return Err(Failure::usage(message).hint("name their files with --disk DISK=PATH"));
-        }
-        found.push((position, path));
-    }
-    Ok(found)
-}
-
-fn find(format: ImportFormat, disk: &ImportDisk, directory: &Path) -> Result<PathBuf> {
-    let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
-    let hint = format!("copy it there, or name it with --disk {}=PATH", disk.name);
-    let name = disk.file.as_deref().filter(|name| !name.contains('/'));
-    let href = disk.source.as_deref().filter(|_| format == ImportFormat::Ovf);
-    let names = href.into_iter().flat_map(candidate_paths).chain(name.map(str::to_owned));
-    let mut candidates = names.flat_map(|name| EXTENSIONS.map(|it| format!("{name}{it}")));
-    let Some(relative) = candidates.find(|name| directory.join(name).is_file()) else {
-        let source = one_line(disk.source.as_deref().unwrap_or_default());
-        let message =
-            format!("disk \"{}\" ({source}) is not in {}", disk.name, directory.display());
-        return Err(Failure::usage(message).hint(hint));
-    };
-    let (path, expected) = (directory.join(&relative), directory.canonicalize()?.join(&relative));
-    if path.canonicalize()?.parent() != expected.parent() {
-        let message = format!("{} is a link to a file outside its directory", path.display());
-        return Err(Failure::usage(message).hint(hint));
-    }
-    Ok(path)
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -183,24 +111,6 @@ mod tests {
     fn disk(name: &str, source: &str, file: &str) -> ImportDisk {
         serde_json::from_value(json!({"name": name, "slot": name, "source": source, "file": file}))
             .unwrap()
-    }
-
-    #[test]
-    fn disks_are_taken_only_from_the_directory_or_from_the_user() {
-        let (inside, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let other = outside.path().join("other.raw");
-        std::fs::write(&other, "x").unwrap();
-        let disks = [disk("root", other.to_str().unwrap(), "other.raw")];
-        let problem =
-            || locate(ImportFormat::Libvirt, &disks, inside.path(), &[]).unwrap_err().message;
-        assert!(problem().contains("is not in"), "{}", problem());
-        std::os::unix::fs::symlink(&other, inside.path().join("other.raw")).unwrap();
-        assert!(problem().contains("outside its directory"), "{}", problem());
-        let given = [format!("root={}", other.display())];
-        assert_eq!(
-            locate(ImportFormat::Libvirt, &disks, inside.path(), &given).unwrap(),
-            [(0, other)]
-        );
     }
 
     #[test]
@@ -223,43 +133,9 @@ mod tests {
     }
 
     #[test]
-    fn two_volumes_with_one_name_are_not_read_from_the_same_file() {
-        let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join("vm-1-disk-0.qcow2"), "x").unwrap();
-        let lvm = disk("root", "lvm:vm-1-disk-0", "vm-1-disk-0");
-        let file = disk("disk1", "dir:1/vm-1-disk-0.qcow2", "vm-1-disk-0.qcow2");
-        assert_eq!(
-            locate(ImportFormat::Libvirt, std::slice::from_ref(&lvm), directory.path(), &[])
-                .unwrap()
-                .len(),
-            1
-        );
-        let failure =
-            locate(ImportFormat::Libvirt, &[lvm, file], directory.path(), &[]).unwrap_err();
-        assert!(failure.message.contains("both match"), "{}", failure.message);
-    }
-
-    #[test]
     fn a_vmx_is_read_in_the_encoding_that_it_declares() {
         let text = decode(b".encoding = \"Shift_JIS\"\n\x83\x7c\x95\x5c").unwrap();
         assert!(text.ends_with("ポ表"), "{text}");
         assert_eq!(decode(b"B\xfcro \x80").unwrap(), "Büro €");
-    }
-
-    #[test]
-    fn only_an_ovf_package_has_disks_in_real_subdirectories() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("disks/a b.vmdk");
-        std::fs::create_dir(directory.path().join("disks")).unwrap();
-        std::fs::write(&file, "x").unwrap();
-        std::os::unix::fs::symlink("disks", directory.path().join("link")).unwrap();
-        let search = |format, source: &str| {
-            locate(format, &[disk("root", source, "a b.vmdk")], directory.path(), &[])
-        };
-        assert_eq!(search(ImportFormat::Ovf, "disks/a%20b.vmdk").unwrap(), [(0, file)]);
-        assert!(
-            search(ImportFormat::Ovf, "link/a b.vmdk").unwrap_err().message.contains("link to")
-        );
-        assert!(search(ImportFormat::Vmx, "disks/a b.vmdk").is_err());
     }
 }

@@ -14,7 +14,7 @@ use super::super::PLACEMENT;
 use super::create::{copy_devices, put_placed, require_ready};
 use super::decide::run_state;
 use super::hypervisor_of;
-use crate::admission::{Admitted, Request, require_unchanged_record};
+use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record, rewrite};
 use crate::compute::capacity;
 use crate::compute::hypervisor::{self, COUNTERPART_INDEX, REMOTE, VMS_INDEX, inventory};
 use crate::index::{self, row};
@@ -66,6 +66,7 @@ pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Resu
     let counterpart = row(COUNTERPART_INDEX, &object_name(name, &found.id));
     let mut txn =
         Txn::new().require(Precondition::NoIndex(counterpart.0.clone(), counterpart.1.clone()));
+    serialize_adoptions(request, &mut txn, &hypervisor)?;
     let new_name = body.name.as_ref().map_or_else(|| to_label(&found.name), Name::to_string);
     let meta = request
         .new_meta::<Vm>(&mut txn, DraftMeta { name: new_name, ..DraftMeta::default() })
@@ -80,6 +81,19 @@ pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Resu
     };
     object::put_section(&mut txn, state, &vm_key, REMOTE, &status, vec![counterpart])?;
     Ok(Admitted::done(txn))
+}
+
+/// Makes concurrent adoptions through different hypervisors conflict, so that the later one is
+/// admitted again and sees the earlier one in [`managed_elsewhere`].
+fn serialize_adoptions(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    own: &Object<Hypervisor>,
+) -> Result<()> {
+    for hypervisor in object::list::<Hypervisor>(request.state, None) {
+        require_unchanged(txn, None, &hypervisor);
+    }
+    rewrite(txn, request.state, None, own, own, None)
 }
 
 /// The names of another hypervisor and of its VM that manages `found`. A VM is discovered twice if

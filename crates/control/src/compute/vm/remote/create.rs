@@ -1,5 +1,7 @@
 //! Admission of new VMs on a remote hypervisor: empty, from a template, or cloned.
 
+use std::collections::BTreeMap;
+
 use novacron_model::compute::driver::Capability;
 use novacron_model::compute::hypervisor::HypervisorState;
 use novacron_model::compute::hypervisor::discovered;
@@ -80,7 +82,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     spec.remote = Some(remote);
     let meta = DraftMeta {
         name: body.name.to_string(),
-        labels: vm.meta.labels.clone(),
+        labels: if body.no_labels { BTreeMap::new() } else { vm.meta.labels.clone() },
         annotations: vm.meta.annotations.clone(),
     };
     admit(request, &hypervisor, &host, Draft { meta, spec }, Some(source.id.clone()))

@@ -1,0 +1,159 @@
+//! Restores over the disks of a stopped VM.
+
+use novacron_model::backup::BackupDisk;
+use novacron_model::backup::restore::{RestoreMode, RestorePhase, VolumeRestore};
+use novacron_model::compute::driver::Capability;
+use novacron_model::storage::snapshot::SnapshotState;
+use novacron_model::task::{Action, TaskSpec};
+use novacron_model::{Backup, Error, Name, Object, Result, Task, Vm, Volume, key};
+use novacron_store::{Snapshot, Txn, object};
+use uuid::Uuid;
+
+use super::{RestoreSource, check_complete};
+use crate::admission::{ProjectRef, Request, require_unchanged};
+use crate::backup::require_no_running_backup;
+use crate::compute::vm;
+use crate::index;
+use crate::storage::{volume_copy, volume_search};
+use crate::task::{self, Verdict};
+
+pub(super) fn restore_in_place(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    source: &RestoreSource<'_>,
+) -> Result<Uuid> {
+    let (state, project, backup) = (request.state, request.project_ref()?, source.backup);
+    let target = super::target_vm(state, &project, backup, source.body.name.as_ref(), "--as")?;
+    let name = target.name();
+    target.spec.driver.require(Capability::Backups)?;
+    vm::check_not_deleting_or_migrating(&target)?;
+    if !vm::is_stopped(&target) {
+        return Err(Error::conflict(format!("VM \"{name}\" is not stopped")).hint("stop it first"));
+    }
+    check_no_snapshot_work(state, &target)?;
+    require_no_running_backup(state, txn, &target)?;
+    volume_copy::require_no_disk_copies(state, txn, &project, &target)?;
+    // Requests that were admitted on the VM's earlier state must be admitted again.
+    vm::put_spec(txn, state, &target, target.clone(), None)?;
+    let disks = match &source.body.disk {
+        Some(disk) => vec![source.disk(disk)?],
+        None => source.data.disks.iter().collect(),
+    };
+    let mut targets = Vec::new();
+    for disk in disks {
+        let volume = overwritten_volume(state, txn, &project, &target, disk)?;
+        if (target.meta.uid, volume.meta.uid) != (source.data.vm_uid, disk.volume_uid) {
+            check_foreign_target(source, &target, &volume)?;
+        }
+        targets.push((disk.name.clone(), Name::new(volume.name())?));
+    }
+    let (action, generation) = (Action::Restore, backup.meta.generation);
+    let spec = TaskSpec { action, target: backup.reference(), generation, order: 0, cancel: false };
+    let volume_key =
+        |(_, name): &(Name, Name)| key::object::<Volume>(Some(project.uid), name.as_str());
+    let task = task::create(request, txn, spec, targets.iter().map(volume_key))?;
+    source.start_restore(request, txn, task, &targets)?;
+    let text = format!("VM \"{name}\" is restored in place from backup \"{}\"", backup.name());
+    request.record_event(txn, "vm.restoring", &target.reference(), text)?;
+    Ok(task)
+}
+
+/// A volume that is not the backup's own is overwritten only if the request names its VM.
+fn check_foreign_target(
+    source: &RestoreSource<'_>,
+    target: &Object<Vm>,
+    volume: &Object<Volume>,
+) -> Result<()> {
+    let (vm, backup) = (target.name(), source.backup.name());
+    let hint = if target.spec.protected {
+        format!("VM \"{vm}\" is protected; restore the backup as a copy")
+    } else if source.body.name.is_none() {
+        format!("restore the backup as a copy, or add --as {vm} to overwrite that volume")
+    } else {
+        return Ok(());
+    };
+    let message = format!("backup \"{backup}\" was not taken from volume \"{}\"", volume.name());
+    Err(Error::conflict(message).hint(hint))
+}
+
+/// The node would order a pending snapshot or rollback after the restore.
+fn check_no_snapshot_work(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
+    let snapshots =
+        object::indexed::<novacron_model::Snapshot>(state, index::VM, &vm.meta.uid.to_string());
+    let rolled_back = vm.status.runtime.as_ref().map_or(0, |runtime| runtime.done.restore);
+    let work = if rolled_back < vm.status.orders.restore {
+        "restored to a snapshot"
+    } else if snapshots.iter().any(|snapshot| snapshot.status.state == SnapshotState::Creating) {
+        "snapshotted"
+    } else {
+        return Ok(());
+    };
+    let message = format!("VM \"{}\" is being {work}", vm.name());
+    Err(Error::conflict(message).hint("wait until that is done"))
+}
+
+/// The VM's volume that receives a disk.
+fn overwritten_volume(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    target: &Object<Vm>,
+    disk: &BackupDisk,
+) -> Result<Object<Volume>> {
+    let found = target.spec.disks.iter().find(|it| it.name == disk.name);
+    let name = found.and_then(|it| it.volume.clone()).ok_or_else(|| {
+        Error::conflict(format!("VM \"{}\" has no disk \"{}\"", target.name(), disk.name))
+            .hint("restore single disks with --disk, or restore the VM as a copy")
+    })?;
+    let volume = object::expect::<Volume>(state, Some(project.uid), name.as_str())?;
+    let data = volume.status.data.as_ref().filter(|data| data.ready.is_some());
+    if data.is_none_or(|data| data.size.unwrap_or(volume.spec.size) < disk.size) {
+        let message = format!("volume \"{name}\" is not ready, or smaller than {}", disk.size);
+        return Err(Error::conflict(message).hint("resize it, or restore the VM as a copy"));
+    }
+    // Another backup may replace a restore that keeps failing.
+    let is_failing = |restore: &VolumeRestore| {
+        let progress = volume.status.restore_progress(restore.request);
+        restore.mode == RestoreMode::InPlace && progress.is_some_and(|it| it.error.is_some())
+    };
+    volume_search::check_found(&volume)?;
+    if !volume.status.restoring.as_ref().is_some_and(is_failing) {
+        check_complete(&volume)?;
+    }
+    require_unchanged(txn, Some(project.uid), &volume);
+    Ok(volume)
+}
+
+/// The node that is overwriting volumes from this backup, if any.
+pub(crate) fn in_place_node(state: &Snapshot, backup: &Object<Backup>) -> Option<Name> {
+    let volumes = object::indexed::<Volume>(state, index::COPIES, &backup.meta.uid.to_string());
+    let is_in_place = |volume: &Object<Volume>| {
+        volume.status.restoring.as_ref().is_some_and(|it| it.mode == RestoreMode::InPlace)
+    };
+    Some(volumes.into_iter().find(is_in_place)?.status.location?.node)
+}
+
+/// Evaluates the task of an in-place restore from the volumes that it watches.
+pub(crate) fn in_place_goal(
+    state: &Snapshot,
+    project: &ProjectRef,
+    task: &Object<Task>,
+) -> Result<Verdict> {
+    let open = key::section(&key::object::<Task>(Some(project.uid), task.name()), index::OPEN);
+    let rows = state.get(&open).into_iter().flat_map(|record| record.index.iter());
+    let mut verdict = Verdict::Done;
+    for (_, volume_key) in rows.filter(|(name, _)| name == index::WAITS_ON) {
+        let status = object::by_key::<Volume>(state, volume_key)?.map(|it| it.status);
+        let status = status.unwrap_or_default();
+        let progress = status.restore_progress(task.meta.uid);
+        if let Some(error) = progress.and_then(|progress| progress.error.clone()) {
+            return Ok(Verdict::Failed(error));
+        }
+        if status.restoring.as_ref().is_some_and(|restore| restore.request == task.meta.uid) {
+            verdict = Verdict::Wait;
+        } else if progress.is_none_or(|progress| progress.phase != RestorePhase::Done) {
+            return Ok(Verdict::Failed(Error::conflict("the restore was interrupted")));
+        }
+    }
+    Ok(verdict)
+}

@@ -1,0 +1,199 @@
+//! Binds the generic references of a spec to their targets.
+//!
+//! The spec record has one [`REFERS_TO`] row for each target: its UID, or its key if the name was
+//! given before the target was created. A transaction that adds a reference also rewrites the
+//! target, so that a concurrent deletion or rename is admitted again and sees it.
+
+use std::collections::BTreeSet;
+
+use novacron_model::kind::Reference;
+use novacron_model::{Error, KindId, Meta, ObjectRef, Result, Scope, key};
+use novacron_store::{Key, Precondition, Put, Record, Snapshot, Txn};
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use uuid::Uuid;
+
+use crate::events::display_ref;
+use crate::index::{REFERS_TO, Row, row};
+
+/// A spec record with generic references. It is edited as JSON, so that unknown fields survive.
+pub(crate) struct Referrer {
+    pub key: Key,
+    pub(super) kind: KindId,
+    pub(super) meta: Meta,
+    pub(super) document: Value,
+    pub(super) rows: Vec<Row>,
+}
+
+impl Referrer {
+    /// `None` if the record is not the spec of a kind with generic references.
+    pub(super) fn parse(key: &Key, value: &RawValue, rows: &[Row]) -> Option<Self> {
+        let kind = spec_kind(key).filter(|kind| has_generic_references(*kind))?;
+        let document: Value = serde_json::from_str(value.get()).ok()?;
+        let meta = Meta::deserialize(&document["meta"]).ok()?;
+        Some(Self { key: key.clone(), kind, meta, document, rows: rows.to_vec() })
+    }
+
+    /// The record as it will be after `txn`.
+    pub(super) fn read(state: &Snapshot, txn: &Txn, key: &Key) -> Option<Self> {
+        if let Some(put) = last_put(txn, key.as_str()) {
+            return Self::parse(key, &put.value, &put.index);
+        }
+        let record = state.get(key.as_str()).filter(|_| !txn.deletes.contains(key))?;
+        Self::parse(key, &record.value, &record.index)
+    }
+
+    pub fn references_to(&self, target: KindId) -> impl Iterator<Item = &'static Reference> {
+        generic_references(self.kind).filter(move |reference| reference.target == target)
+    }
+
+    /// Each name in the spec, with its field and the key that it stands for.
+    pub(super) fn targets(&self) -> Vec<(&'static Reference, String, String)> {
+        let project = match self.kind {
+            KindId::Project => Some(self.meta.uid),
+            _ => self.key.as_str().split('/').nth(1).and_then(|scope| scope.parse().ok()),
+        };
+        target_keys(self.kind, project, &self.document["spec"])
+    }
+
+    pub(super) fn object_ref(&self) -> ObjectRef {
+        object_ref(self.kind, &self.meta)
+    }
+
+    /// Adds the record to `txn`. It must be unchanged at commit.
+    pub(super) fn write(&self, state: &Snapshot, txn: &mut Txn) -> Result<()> {
+        state.get(self.key.as_str()).inspect(|record| require_revision(txn, record));
+        txn.puts.retain(|put| put.key != self.key);
+        let put = Put::json(self.key.clone(), &self.document)?;
+        txn.puts.push(Put { index: self.rows.clone(), ..put });
+        Ok(())
+    }
+}
+
+/// The objects whose generic references are bound to this UID.
+pub(crate) fn referrers(state: &Snapshot, target: Uuid) -> Vec<Referrer> {
+    let keys = state.indexed(REFERS_TO, &target.to_string(), "");
+    keys.iter().filter_map(|key| Referrer::read(state, &Txn::new(), key)).collect()
+}
+
+/// The objects that the generic references of a spec in a project name now.
+pub(crate) fn target_uids(
+    state: &Snapshot,
+    kind: KindId,
+    project: Uuid,
+    spec: &Value,
+) -> Vec<Uuid> {
+    let keys = target_keys(kind, Some(project), spec).into_iter();
+    keys.filter_map(|(.., key)| Some(read_meta(&state.get(&key)?.value)?.uid)).collect()
+}
+
+fn target_keys(
+    kind: KindId,
+    project: Option<Uuid>,
+    spec: &Value,
+) -> Vec<(&'static Reference, String, String)> {
+    let mut targets = Vec::new();
+    for reference in generic_references(kind) {
+        let info = reference.target.info();
+        let scope = project.filter(|_| info.scope == Scope::Project);
+        let prefix = key::prefix_of(info.name, info.scope, scope);
+        for name in reference.names(spec) {
+            targets.push((reference, name.to_owned(), format!("{prefix}{name}")));
+        }
+    }
+    targets
+}
+
+/// Sets the rows of the referrers that `txn` writes, and of those that waited for a name which it
+/// creates.
+pub(super) fn bind_written(state: &Snapshot, txn: &mut Txn) -> Result<()> {
+    let mut keys = BTreeSet::new();
+    for put in &txn.puts {
+        let Some(kind) = spec_kind(&put.key) else { continue };
+        if has_generic_references(kind) {
+            keys.insert(put.key.clone());
+        }
+        if state.get(put.key.as_str()).is_none() {
+            keys.extend(state.indexed(REFERS_TO, put.key.as_str(), ""));
+        }
+    }
+    for key in keys {
+        let Some(mut referrer) = Referrer::read(state, txn, &key) else { continue };
+        let mut rows = referrer.rows.clone();
+        rows.retain(|(name, _)| name != REFERS_TO);
+        rows.extend(resolve_targets(state, txn, &referrer)?);
+        if rows != referrer.rows {
+            referrer.rows = rows;
+            referrer.write(state, txn)?;
+        }
+    }
+    Ok(())
+}
+
+fn resolve_targets(state: &Snapshot, txn: &mut Txn, referrer: &Referrer) -> Result<BTreeSet<Row>> {
+    let bound = state.get(referrer.key.as_str()).map_or(&[][..], |record| &record.index);
+    let mut rows = BTreeSet::new();
+    for (reference, _, target_key) in referrer.targets() {
+        if let Some(meta) = last_put(txn, &target_key).and_then(|put| read_meta(&put.value)) {
+            rows.insert(row(REFERS_TO, &meta.uid));
+            continue;
+        }
+        let Some(record) = state.get(&target_key) else {
+            txn.preconditions.push(Precondition::Absent(Key::new(&target_key)));
+            rows.insert(row(REFERS_TO, &target_key));
+            continue;
+        };
+        let Some(meta) = read_meta(&record.value) else { continue };
+        let target_row = row(REFERS_TO, &meta.uid);
+        if !bound.contains(&target_row) && !txn.deletes.contains(&record.key) {
+            if meta.deleting.is_some() {
+                let target = display_ref(&object_ref(reference.target, &meta));
+                let error = Error::conflict(format!("{target} is being deleted"));
+                return Err(error.at(format!("spec.{}", reference.path)));
+            }
+            require_revision(txn, record);
+            let (key, value) = (record.key.clone(), (*record.value).to_owned());
+            txn.puts.push(Put { key, value, index: record.index.to_vec() });
+        }
+        rows.insert(target_row);
+    }
+    Ok(rows)
+}
+
+pub(super) fn generic_references(kind: KindId) -> impl Iterator<Item = &'static Reference> {
+    kind.descriptor().references.iter().filter(|reference| reference.is_generic())
+}
+
+pub(super) fn has_generic_references(kind: KindId) -> bool {
+    generic_references(kind).next().is_some()
+}
+
+/// The kind of a spec record; `None` for any other record.
+pub(super) fn spec_kind(key: &Key) -> Option<KindId> {
+    key.section().is_none().then(|| KindId::of_key(key.as_str())).flatten()
+}
+
+pub(super) fn read_meta(spec_record: &RawValue) -> Option<Meta> {
+    #[derive(Deserialize)]
+    struct SpecRecord {
+        meta: Meta,
+    }
+    serde_json::from_str::<SpecRecord>(spec_record.get()).ok().map(|record| record.meta)
+}
+
+pub(super) fn object_ref(kind: KindId, meta: &Meta) -> ObjectRef {
+    let Meta { project, name, uid, .. } = meta.clone();
+    ObjectRef { kind: kind.name().to_owned(), project, name, uid }
+}
+
+pub(super) fn require_revision(txn: &mut Txn, record: &Record) {
+    let unchanged = Precondition::At(record.key.clone(), record.revision);
+    if !txn.preconditions.contains(&unchanged) {
+        txn.preconditions.push(unchanged);
+    }
+}
+
+fn last_put<'a>(txn: &'a Txn, key: &str) -> Option<&'a Put> {
+    txn.puts.iter().rev().find(|put| put.key.as_str() == key)
+}

@@ -1,0 +1,211 @@
+//! Requests the search for volumes after the state was restored or recovered, and makes each
+//! volume's object describe what its node has found. No data is written or deleted for that.
+
+use novacron_model::backup::restore::{RestoreMode, RestorePhase, RestoreProgress};
+use novacron_model::storage::archive::ARCHIVE;
+use novacron_model::storage::volume_move::VolumeMove;
+use novacron_model::storage::volume_search::{FoundVolume, REQUESTED_AT, RESULT};
+use novacron_model::{
+    BackupKey, Error, Level, Object, Pool, Repository, Result, Seconds, Time, Volume, key,
+};
+use novacron_store::{Key, Snapshot, Txn, object};
+
+use super::{archive, volume_move};
+use crate::admission::{ProjectRef, project_row, require_unchanged_record, rewrite};
+use crate::backup::key::mark_data_kept;
+use crate::backup::restore::RESTORING;
+use crate::events::{self, CONTROL, EventDraft};
+use crate::index::{self, row};
+use crate::plan::Plan;
+
+/// How often a found volume checks for the pool, repository or key that it needs.
+const RETRY_DELAY: Seconds = Seconds(5);
+
+/// Requests a search for every volume that may have data.
+pub(crate) fn request_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
+    for volume in object::list::<Volume>(state, None) {
+        let status = &volume.status;
+        if volume.meta.deleting.is_some() || status.location.is_none() || status.is_read_only() {
+            continue;
+        }
+        let project = ProjectRef::of(state, &volume)?;
+        let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+        object::put_section(txn, state, &volume_key, REQUESTED_AT, &now, Vec::new())?;
+        delete_section(txn, state, &volume_key, RESULT);
+    }
+    Ok(())
+}
+
+/// Rejects a volume whose object may not describe its data.
+pub(crate) fn check_found(volume: &Object<Volume>) -> Result<()> {
+    let status = &volume.status;
+    if !status.is_being_searched() {
+        return status.search_error().cloned().map_or(Ok(()), Err);
+    }
+    let name = volume.name();
+    Err(Error::conflict(format!(
+        "volume \"{name}\" has not been found since the state was restored"
+    ))
+    .hint(format!("try again shortly, or see `novacron volume show {name}`")))
+}
+
+/// What the search waits for.
+pub(super) fn describe(state: &Snapshot, volume: &Object<Volume>) -> String {
+    match found(volume).and_then(|found| missing_dependency(state, volume, found)) {
+        Some(missing) => format!("its data needs {missing}, which the restored state lacks"),
+        None => "its node has not looked for it since the state was restored".to_owned(),
+    }
+}
+
+fn found(volume: &Object<Volume>) -> Option<&FoundVolume> {
+    volume.status.search_result.as_ref()?.found.as_ref()
+}
+
+fn missing_dependency(
+    state: &Snapshot,
+    volume: &Object<Volume>,
+    found: &FoundVolume,
+) -> Option<String> {
+    let scope = Some(ProjectRef::of(state, volume).ok()?.uid);
+    if state.get(&key::object::<Pool>(None, found.pool.as_str())).is_none() {
+        return Some(format!("pool \"{}\"", found.pool));
+    }
+    let archive = found.archive.as_ref()?;
+    if state.get(&key::object::<Repository>(None, archive.repository.as_str())).is_none() {
+        return Some(format!("repository \"{}\"", archive.repository));
+    }
+    let has_key = state.get(&key::object::<BackupKey>(scope, archive.key.as_str())).is_some();
+    (!has_key).then(|| format!("backup key \"{}\"", archive.key))
+}
+
+/// Applies the result of a search. A deletion ends the search, and leaves an archive alone.
+pub(super) fn plan(
+    state: &Snapshot,
+    volume_key: &str,
+    volume: &Object<Volume>,
+    now: Time,
+) -> Result<Plan> {
+    let mut txn = Txn::new().freeing();
+    require_unchanged_record(&mut txn, state, volume_key);
+    require_unchanged_record(&mut txn, state, &key::section(volume_key, RESULT));
+    let (status, project) = (&volume.status, ProjectRef::of(state, volume)?);
+    let mut updated = volume.clone();
+    match found(volume) {
+        _ if volume.meta.deleting.is_some() => archive::abandon(state, &mut txn, volume)?,
+        Some(found) if missing_dependency(state, volume, found).is_some() => {
+            return Ok(Plan::wake(now.plus(RETRY_DELAY)));
+        }
+        Some(found) => {
+            adopt_spec(state, &mut txn, &project, &mut updated, found)?;
+            adopt_content(state, &mut txn, volume_key, volume, found)?;
+            if let Some(left) = status.needed_archive().filter(|_| found.unconfirmed) {
+                mark_data_kept(state, &mut txn, Some(project.uid), &left.key, now)?;
+            }
+            note_difference(&mut txn, volume, found, now)?;
+        }
+        None if status.search_result.is_none() || status.search_error().is_some() => {
+            return Ok(Plan::default());
+        }
+        None => {}
+    }
+    if let Some(moving) = status.moving.clone() {
+        let moving = VolumeMove { cancelled: true, ..moving };
+        txn.merge(volume_move::end_move(state, &project, &updated, &moving, now)?);
+    }
+    delete_section(&mut txn, state, volume_key, REQUESTED_AT);
+    delete_section(&mut txn, state, volume_key, RESULT);
+    Ok(Plan::commit(txn))
+}
+
+fn delete_section(txn: &mut Txn, state: &Snapshot, volume_key: &str, section: &str) {
+    let section = key::section(volume_key, section);
+    if state.get(&section).is_some() {
+        txn.deletes.push(Key::from(section));
+    }
+}
+
+fn adopt_spec(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    volume: &mut Object<Volume>,
+    found: &FoundVolume,
+) -> Result<()> {
+    let old = volume.clone();
+    (volume.spec.pool, volume.spec.format) = (found.pool.clone(), found.format);
+    if found.archive.is_some() || found.restore.is_some() {
+        volume.spec.source = None;
+    }
+    let mut rows = vec![project_row(project), row(index::POOL, &found.pool)];
+    if found.independent {
+        (volume.spec.image, volume.spec.image_disk) = (None, None);
+    } else if let Some(record) = state.get(&key::object::<Volume>(Some(project.uid), old.name())) {
+        rows.extend(record.index.iter().filter(|(name, _)| name == index::IMAGE).cloned());
+    }
+    if volume.spec == old.spec {
+        return Ok(());
+    }
+    rewrite(txn, state, Some(project.uid), &old, volume, Some(rows))
+}
+
+/// Replaces the restore and the archive of the restored state with those that were found.
+fn adopt_content(
+    state: &Snapshot,
+    txn: &mut Txn,
+    volume_key: &str,
+    volume: &Object<Volume>,
+    found: &FoundVolume,
+) -> Result<()> {
+    match &found.archive {
+        Some(stored) => archive::adopt(state, txn, volume, stored)?,
+        None => delete_section(txn, state, volume_key, ARCHIVE),
+    }
+    let is_unusable = match &found.restore {
+        Some(restore) => restore.mode == RestoreMode::Copy,
+        None => found.archive.is_some(),
+    };
+    if is_unusable || volume.status.data.as_ref().is_some_and(|data| data.ready.is_none()) {
+        delete_section(txn, state, volume_key, "data");
+    }
+    let Some(restore) = &found.restore else {
+        delete_section(txn, state, volume_key, RESTORING);
+        delete_section(txn, state, volume_key, "restored");
+        return Ok(());
+    };
+    let rows = vec![row(index::COPIES, &restore.backup_uid)];
+    object::put_section(txn, state, volume_key, RESTORING, restore, rows)?;
+    let (request, phase) = (restore.request, RestorePhase::Writing);
+    let progress = RestoreProgress { request, phase, error: None };
+    object::put_section(txn, state, volume_key, "restored", &progress, Vec::new())
+}
+
+fn note_difference(
+    txn: &mut Txn,
+    volume: &Object<Volume>,
+    found: &FoundVolume,
+    now: Time,
+) -> Result<()> {
+    let (status, pool) = (&volume.status, &found.pool);
+    let (level, finding) = match (status.unfinished_restore(), &found.restore, &found.archive) {
+        (_, Some(_), _) => (Level::Warning, "is incomplete, so its restore continues".to_owned()),
+        (_, _, Some(stored)) if !status.is_archived() => {
+            (Level::Info, format!("was found in repository \"{}\"", stored.repository))
+        }
+        (Some(restore), _, None) if found.unconfirmed || restore.mode == RestoreMode::InPlace => {
+            let source = status.describe_source(restore);
+            let text = format!("is left as it is; check whether its restore from {source} ended");
+            (Level::Warning, text)
+        }
+        (_, _, None) if status.is_archived() && found.unconfirmed => {
+            let text = format!("was found in pool \"{pool}\"; check whether its recall ended");
+            (Level::Warning, text)
+        }
+        (_, _, None) if status.is_archived() || *pool != volume.spec.pool => {
+            (Level::Info, format!("was found in pool \"{pool}\""))
+        }
+        _ => return Ok(()),
+    };
+    let (text, object) =
+        (format!("volume \"{}\" {finding}", volume.name()), Some(volume.reference()));
+    events::note(txn, now, EventDraft { actor: CONTROL, level, kind: "volume.found", object, text })
+}
