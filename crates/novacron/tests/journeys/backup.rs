@@ -7,6 +7,7 @@ mod disks;
 pub mod fixture;
 mod kill_sweep;
 mod lost_cluster;
+mod random_sequences;
 mod recovery;
 mod repositories;
 mod safeguards;

@@ -1,0 +1,296 @@
+//! Turns a step into commands for the objects that exist, and states what they may change.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::model::{Effects, Model, Volume};
+use super::site::{DISK_SIZE, Site};
+use super::step::{Fault, Operation, Step};
+use super::view::{View, is_protected, name, state, stored_id, text, uid, with_uid};
+use crate::support::daemon::eventually;
+
+/// There are few names, so that they are soon used again.
+const VM_NAMES: [&str; 4] = ["web", "db", "app", "mail"];
+const VOLUME_NAMES: [&str; 4] = ["data", "logs", "web-root", "db-root"];
+
+/// A command line, and what it may change.
+type Command = (String, Effects);
+
+struct Chooser<'a> {
+    model: &'a Model,
+    view: &'a View,
+    choices: [usize; 3],
+    /// Makes a name unique.
+    serial: usize,
+}
+
+pub fn perform(site: &mut Site, model: &Model, view: &View, step: Step) -> Result<Effects, String> {
+    let choices = step.choices.map(usize::from);
+    let chooser = Chooser { model, view, choices, serial: site.script.len() };
+    let command = match step.operation {
+        Operation::Write => return Ok(chooser.write(site).unwrap_or_default()),
+        Operation::Failover => return chooser.fail_over(site),
+        Operation::RestoreState => {
+            return Ok(Effects { restores_state: site.restore_state()?, ..Effects::default() });
+        }
+        Operation::StepClock => {
+            site.step_clock(["+2h", "+365d"][choices[0] % 2]);
+            None
+        }
+        Operation::SaveState => {
+            site.script.push("novacron state backup state".to_owned());
+            site.save_state();
+            None
+        }
+        Operation::RecreatePolicy => {
+            site.run("backup policy delete nightly --yes")?;
+            let options = "--paused --scrub false --boot-test false";
+            plain(format!(
+                "backup policy create nightly {options} --keep-last {}",
+                1 + choices[0] % 3
+            ))
+        }
+        Operation::DeleteVm => chooser.delete_vm(site),
+        operation => chooser
+            .vm_command(operation)
+            .or_else(|| chooser.volume_command(operation))
+            .or_else(|| chooser.snapshot_command(operation))
+            .or_else(|| chooser.repository_command(operation))
+            .or_else(|| chooser.backup_command(operation, step.fault)),
+    };
+    let Some((line, effects)) = command else { return Ok(Effects::default()) };
+    Ok(Effects { is_certain: site.run_with(step.fault, &line)?, ..effects })
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "it is an alternative to commands that may be absent")]
+fn plain(line: String) -> Option<Command> {
+    Some((line, Effects::default()))
+}
+
+fn creates(new_volumes: BTreeMap<String, Volume>) -> Effects {
+    Effects { new_volumes, ..Effects::default() }
+}
+
+fn removes(ids: impl IntoIterator<Item = String>) -> Effects {
+    Effects { removes: ids.into_iter().collect(), ..Effects::default() }
+}
+
+fn empty_volume(disk: &str, is_independent: bool) -> Effects {
+    creates([(disk.to_owned(), Volume { content: [0; 4], is_independent })].into())
+}
+
+impl<'a> Chooser<'a> {
+    fn pick(&self, choice: usize, among: impl IntoIterator<Item = &'a Value>) -> Option<&'a Value> {
+        let all: Vec<&Value> = among.into_iter().collect();
+        all.get(self.choices[choice].checked_rem(all.len())?).copied()
+    }
+
+    /// A VM name that is free, if there is one.
+    fn new_vm_name(&self) -> &'static str {
+        let mut names = VM_NAMES.into_iter().cycle().skip(self.choices[1] % 2).take(VM_NAMES.len());
+        names.find(|name| self.view.vm_named(name).is_none()).unwrap_or(VM_NAMES[0])
+    }
+
+    fn new_volume_name(&self) -> &'static str {
+        VOLUME_NAMES[self.choices[1] % VOLUME_NAMES.len()]
+    }
+
+    fn write(&self, site: &mut Site) -> Option<Effects> {
+        let known = |volume: &Value| self.model.volumes.get(&uid(volume));
+        let volumes = self.view.volumes.iter();
+        let volume =
+            self.pick(0, volumes.filter(|each| state(each) == "ready" && known(each).is_some()))?;
+        let (mut content, part) = (known(volume)?.content, self.choices[1] % 4);
+        content[part] = u8::try_from(self.choices[2]).unwrap();
+        site.write(volume, part, content[part]);
+        Some(Effects {
+            is_certain: true,
+            writes: [(uid(volume), content)].into(),
+            ..Effects::default()
+        })
+    }
+
+    fn vm_command(&self, operation: Operation) -> Option<Command> {
+        let new = self.new_vm_name();
+        if operation == Operation::CreateVm {
+            let line = format!("create {new} --disk {DISK_SIZE} --memory 64MiB --no-ssh-key");
+            return Some((line, empty_volume("root", false)));
+        }
+        let object = self.pick(0, &self.view.vms)?;
+        let vm = name(object);
+        match operation {
+            Operation::RenameVm => plain(format!("rename {vm} {new}")),
+            Operation::Protect => plain(format!("set {vm} --protected {}", !is_protected(object))),
+            Operation::Snapshot => plain(format!("snapshot create {vm} s{}", self.serial)),
+            Operation::BackUp => plain(format!("backup create {vm} --name b{}", self.serial)),
+            Operation::Attach => {
+                let detached =
+                    self.view.volumes.iter().filter(|each| self.view.user_of(each).is_none());
+                plain(format!("volume attach {} {vm}", name(self.pick(1, detached)?)))
+            }
+            Operation::Detach => {
+                let volume = self.pick(1, self.view.disks_of(object).map(|(_, volume)| volume))?;
+                plain(format!("volume detach {} {vm}", name(volume)))
+            }
+            Operation::Clone => {
+                let copies = self.view.disks_of(object).filter_map(|(disk, volume)| {
+                    let content = self.model.volumes.get(&uid(volume))?.content;
+                    Some((disk.to_owned(), Volume { content, is_independent: false }))
+                });
+                Some((format!("clone {vm} {new}"), creates(copies.collect())))
+            }
+            _ => None,
+        }
+    }
+
+    /// Only what the preview names may go, and never a protected VM or an independent volume.
+    fn delete_vm(&self, site: &Site) -> Option<Command> {
+        let vm = self.pick(0, &self.view.vms)?;
+        let preview = site.call("DELETE", &format!("vms/{}?dry_run=true", name(vm)));
+        let named = preview["goes"].as_array().into_iter().flatten();
+        let named = named.map(|object| text(&object["uid"]).to_owned()).chain([uid(vm)]);
+        let is_independent =
+            |uid: &String| self.model.volumes.get(uid).is_some_and(|volume| volume.is_independent);
+        let allowed = named.filter(|uid| !is_protected(vm) && !is_independent(uid));
+        Some((format!("delete {} --yes", name(vm)), removes(allowed)))
+    }
+
+    fn volume_command(&self, operation: Operation) -> Option<Command> {
+        let new = self.new_volume_name();
+        if operation == Operation::CreateVolume {
+            return Some((
+                format!("volume create {new} --size {DISK_SIZE}"),
+                empty_volume("", true),
+            ));
+        }
+        let is_candidate = |volume: &&Value| match operation {
+            Operation::Recall => state(volume) == "archived",
+            Operation::DeleteVolume => self.view.user_of(volume).is_none(),
+            _ => true,
+        };
+        let object = self.pick(0, self.view.volumes.iter().filter(is_candidate))?;
+        let volume = name(object);
+        let other_pool = if object["spec"]["pool"] == "cold" { "default" } else { "cold" };
+        match operation {
+            Operation::RenameVolume => plain(format!("volume rename {volume} {new}")),
+            Operation::Move => plain(format!("volume move {volume} --pool {other_pool}")),
+            Operation::Archive => plain(format!("volume archive {volume}")),
+            Operation::Recall => plain(format!("volume recall {volume}")),
+            Operation::DeleteVolume => {
+                Some((format!("volume delete {volume} --yes"), removes([uid(object)])))
+            }
+            _ => None,
+        }
+    }
+
+    fn snapshot_command(&self, operation: Operation) -> Option<Command> {
+        let object = self.pick(0, &self.view.snapshots)?;
+        let (vm, snapshot) = name(object).split_once('.')?;
+        match operation {
+            Operation::DeleteSnapshot => {
+                Some((format!("snapshot delete {vm} {snapshot} --yes"), removes([uid(object)])))
+            }
+            Operation::RestoreSnapshot => {
+                let writes = self.model.snapshots.get(&uid(object)).cloned().unwrap_or_default();
+                let line = format!("snapshot restore {vm} {snapshot} --yes");
+                Some((line, Effects { writes, ..Effects::default() }))
+            }
+            _ => None,
+        }
+    }
+
+    fn repository_command(&self, operation: Operation) -> Option<Command> {
+        match operation {
+            Operation::Prune => plain("backup prune --grace 0".to_owned()),
+            Operation::Scan => plain("backup scan".to_owned()),
+            Operation::SetPolicy => {
+                plain(format!("backup policy set nightly --keep-last {}", 1 + self.choices[0] % 3))
+            }
+            Operation::RunPolicy => {
+                let effects = Effects { runs_policy: true, ..Effects::default() };
+                Some(("backup policy run nightly".to_owned(), effects))
+            }
+            _ => None,
+        }
+    }
+
+    fn pick_backup(&self) -> Option<&'a Value> {
+        let backups = self.view.backups.iter();
+        self.pick(0, backups.filter(|backup| self.model.backups.contains_key(stored_id(backup))))
+    }
+
+    fn backup_command(&self, operation: Operation, fault: Fault) -> Option<Command> {
+        let object = self.pick_backup()?;
+        let (backup, id) = (name(object), stored_id(object).to_owned());
+        let disks = &self.model.backups[&id].disks;
+        // A slow restore is still running when the state is saved.
+        let limit = if fault == Fault::SaveState { " --bandwidth 1MiB" } else { "" };
+        let restore = format!("backup restore {backup}{limit}");
+        match operation {
+            Operation::DeleteBackup => {
+                Some((format!("backup delete {backup} --yes"), removes([id])))
+            }
+            Operation::Pin => {
+                let pin = object["spec"]["pinned"] != true;
+                let line = format!("backup {} {backup}", if pin { "pin" } else { "unpin" });
+                Some((line, Effects { pin: Some((id, pin)), ..Effects::default() }))
+            }
+            Operation::Restore => {
+                Some((format!("{restore} --as {}", self.new_vm_name()), self.copies_of(&id)))
+            }
+            Operation::RestoreDisk => {
+                let (disk, (_, volume)) = disks.first_key_value()?;
+                let line = format!("{restore} --disk {disk} --as {}", self.new_volume_name());
+                let copy = Volume { is_independent: true, ..*volume };
+                Some((line, creates([(String::new(), copy)].into())))
+            }
+            Operation::RestoreInPlace => {
+                let vm = with_uid(&self.view.vms, &self.model.backups[&id].vm);
+                let disks = disks.values().filter(|_| vm.is_some());
+                let writes = disks.map(|(uid, volume)| (uid.clone(), volume.content)).collect();
+                Some((
+                    format!("{restore} --in-place --yes"),
+                    Effects { writes, ..Effects::default() },
+                ))
+            }
+            _ => None,
+        }
+    }
+
+    fn copies_of(&self, id: &str) -> Effects {
+        let disks = self.model.backups[id].disks.iter();
+        creates(disks.map(|(disk, (_, volume))| (disk.clone(), *volume)).collect())
+    }
+
+    /// A DR plan must take the backup that was really made last.
+    fn fail_over(&self, site: &mut Site) -> Result<Effects, String> {
+        let Some(chosen) = self.pick_backup() else { return Ok(Effects::default()) };
+        let vm = text(&chosen["spec"]["vm"]);
+        site.run(&format!("dr create plan --repository vault --vm {vm} --boot-timeout 1s"))?;
+        let point = || site.call("GET", "dr-plans/plan")["status"]["readiness"]["vms"][0].clone();
+        eventually("the plan's readiness", || point().is_object());
+        let taken = text(&point()["backup"]).to_owned();
+        let backups = site.view().backups;
+        let candidates =
+            backups.iter().filter(|each| each["spec"]["vm"] == vm && state(each) == "ready");
+        let known =
+            candidates.map(|backup| Some((self.model.backups.get(stored_id(backup))?, backup)));
+        let known: Vec<_> = known.collect::<Option<_>>().unwrap_or_default();
+        let mut effects = Effects::default();
+        if let Some((last, newest)) = known.iter().max_by_key(|(backup, _)| backup.number) {
+            // Nothing orders the backups of two VMs of one name, except for their times.
+            if known.iter().all(|(backup, _)| backup.vm == last.vm) {
+                if taken != name(newest) {
+                    return Err(format!("a failover would use {taken}, not {}", name(newest)));
+                }
+                // The disks do not boot, so the failover ends with an error.
+                site.run("dr failover plan --yes")?;
+                site.run(&format!("stop {vm} --force --timeout 0s"))?;
+                effects = self.copies_of(stored_id(newest));
+            }
+        }
+        site.run("dr delete plan --yes")?;
+        Ok(effects)
+    }
+}

@@ -1,0 +1,303 @@
+//! The system under test: one daemon, a second pool and a repository, and the faults that hit them.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
+
+use novacron_backup::{Key, Location, Namespace, Repository};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use super::step::Fault;
+use super::view::{self, View};
+use crate::support::daemon::{Daemon, run_on_host};
+
+/// A disk has four parts, each filled with one byte.
+pub type Content = [u8; 4];
+pub const PART: usize = 128 << 10;
+pub const DISK_SIZE: &str = "1MiB";
+
+const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
+const SETTLE_TIMEOUT: Duration = Duration::from_mins(1);
+/// How long an operation may act on storage that is not mounted.
+const UNMOUNTED_TIME: Duration = Duration::from_millis(600);
+
+pub struct Site {
+    daemon: Daemon,
+    dir: TempDir,
+    runtime: Runtime,
+    key: Key,
+    /// How far the daemon's clock is ahead.
+    clock: &'static str,
+    /// How often the daemon was started.
+    pub starts: usize,
+    /// What was done so far.
+    pub script: Vec<String>,
+}
+
+impl Site {
+    pub fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut daemon = Daemon::stopped(&dir.path().join("data"), &[]);
+        daemon.up();
+        let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+        daemon.run(&["pool", "create", "cold", "--path", &path("cold")]);
+        daemon.run(&["repository", "create", "vault", "--path", &path("vault")]);
+        // The first backup creates the key.
+        daemon.run(&["create", "first", "--disk", DISK_SIZE, "--memory", "64MiB", "--no-ssh-key"]);
+        daemon.run(&["backup", "create", "first", "--name", "first"]);
+        daemon.run(&["backup", "delete", "first", "--yes"]);
+        daemon.run(&["delete", "first", "--yes"]);
+        let key = daemon.run(&["backup", "key", "export"]).trim().parse().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        Self { daemon, dir, runtime, key, clock: "", starts: 1, script: Vec::new() }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Calls the API within the default project.
+    pub fn call(&self, method: &str, path: &str) -> Value {
+        let mut socket = UnixStream::connect(self.path("data/api.sock")).unwrap();
+        let request = format!("{method} /v1/projects/default/{path} HTTP/1.0\r\n\r\n");
+        socket.write_all(request.as_bytes()).unwrap();
+        let mut response = String::new();
+        socket.read_to_string(&mut response).unwrap();
+        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+    }
+
+    fn list(&self, path: &str) -> Vec<Value> {
+        let page = self.call("GET", path);
+        page["items"].as_array().unwrap_or_else(|| panic!("{path}: {page}")).clone()
+    }
+
+    pub fn view(&self) -> View {
+        View {
+            vms: self.list("vms"),
+            volumes: self.list("volumes"),
+            snapshots: self.list("snapshots"),
+            backups: self.list("backups?limit=500"),
+            policy: self.list("backup-policies").pop(),
+        }
+    }
+
+    /// Runs a command and waits for everything that it started. Returns whether it succeeded.
+    pub fn run(&mut self, line: &str) -> Result<bool, String> {
+        self.run_with(Fault::None, line)
+    }
+
+    pub fn run_with(&mut self, fault: Fault, line: &str) -> Result<bool, String> {
+        let hidden = match fault {
+            Fault::UnmountPool => Some(self.path("cold")),
+            Fault::UnmountRepository => Some(self.path("vault")),
+            Fault::HideBackups => {
+                Some(self.path("vault/namespaces").join(self.key.namespace_id()).join("backups"))
+            }
+            Fault::None | Fault::Kill(_) | Fault::SaveState => None,
+        };
+        let disk = self.path("disk");
+        if let Some(mount_point) = &hidden {
+            fs::rename(mount_point, &disk).unwrap();
+            fs::create_dir(mount_point).unwrap();
+        }
+        let mut command = self.daemon.command();
+        command.args(line.split(' ')).stdin(Stdio::null()).stdout(Stdio::null());
+        let errors = fs::File::create(self.path("errors")).unwrap();
+        let mut child = command.stderr(errors).spawn().unwrap();
+        let succeeded = match fault {
+            Fault::None => wait(&mut child, SETTLE_TIMEOUT),
+            Fault::Kill(after) => wait(&mut child, Duration::from_millis(after)),
+            Fault::SaveState => {
+                self.save_state_in_mid_operation(&mut child);
+                wait(&mut child, SETTLE_TIMEOUT)
+            }
+            _ => wait(&mut child, UNMOUNTED_TIME),
+        };
+        self.record(fault, line, succeeded);
+        if hidden.is_some() || matches!(fault, Fault::Kill(_)) {
+            self.daemon.lose_power();
+            if let Some(mount_point) = &hidden {
+                // The disk hides whatever was written to its mount point.
+                fs::remove_dir_all(mount_point).unwrap();
+                fs::rename(&disk, mount_point).unwrap();
+            }
+            self.start_daemon();
+        }
+        self.settle()?;
+        Ok(succeeded)
+    }
+
+    fn record(&mut self, fault: Fault, line: &str, succeeded: bool) {
+        let mut notes = Vec::new();
+        if fault != Fault::None {
+            notes.push(format!("{fault:?}"));
+        }
+        if !succeeded {
+            let errors = fs::read_to_string(self.path("errors")).unwrap();
+            let error = errors.lines().find(|line| line.starts_with("error"));
+            notes.push(error.unwrap_or("interrupted").to_owned());
+        }
+        let comment = if notes.is_empty() { "" } else { "  # " };
+        self.script.push(format!("novacron {line}{comment}{}", notes.join("; ")));
+    }
+
+    fn running_tasks(&self) -> Vec<Value> {
+        let mut tasks = self.list("tasks?limit=500");
+        tasks.retain(|task| view::state(task) == "running");
+        tasks
+    }
+
+    fn settle(&self) -> Result<(), String> {
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        while let Some(task) = self.running_tasks().first() {
+            if Instant::now() > deadline {
+                return Err(format!("a task does not end: {task}\n{}", self.daemon.log()));
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Ok(())
+    }
+
+    fn start_daemon(&mut self) {
+        let mut daemon = Daemon::stopped(&self.path("data"), &[]);
+        if !self.clock.is_empty() {
+            daemon = daemon.env("LD_PRELOAD", FAKETIME).env("FAKETIME", self.clock);
+            daemon = daemon.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("NO_FAKE_STAT", "1");
+        }
+        self.daemon = daemon;
+        self.daemon.up();
+        self.starts += 1;
+    }
+
+    /// Sets the clock ahead, or if it is ahead already, corrects it.
+    pub fn step_clock(&mut self, ahead: &'static str) {
+        self.clock = if self.clock.is_empty() { ahead } else { "" };
+        self.script.push(format!("# restart with the clock offset \"{}\"", self.clock));
+        self.daemon.stop();
+        self.start_daemon();
+    }
+
+    pub fn save_state(&mut self) {
+        let file = self.path("state");
+        let _missing = fs::remove_file(&file);
+        self.daemon.run(&["state", "backup", file.to_str().unwrap()]);
+    }
+
+    fn save_state_in_mid_operation(&mut self, child: &mut Child) {
+        while self.running_tasks().is_empty() && child.try_wait().unwrap().is_none() {
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        self.save_state();
+    }
+
+    /// Goes back to the saved state, if there is one, and scans the repository as the manual says.
+    pub fn restore_state(&mut self) -> Result<bool, String> {
+        let file = self.path("state");
+        if !file.exists() {
+            return Ok(false);
+        }
+        self.daemon.stop();
+        self.script.push("novacron state restore state --replace".to_owned());
+        self.daemon.run(&["state", "restore", file.to_str().unwrap(), "--replace"]);
+        self.start_daemon();
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        let is_sought = |volume: &Value| {
+            !volume["status"]["search_requested_at"].is_null() && view::state(volume) != "failed"
+        };
+        while self.list("volumes").iter().any(is_sought) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        self.run("backup scan").map(|_| true)
+    }
+
+    /// Fills a part of a volume, as its guest would.
+    pub fn write(&mut self, volume: &Value, part: usize, byte: u8) {
+        let pool = self.path(if volume["spec"]["pool"] == "cold" { "cold" } else { "data" });
+        let wanted = format!("{}.qcow2", view::uid(volume));
+        let files = files_in(&pool);
+        let file = files.keys().find(|path| path.ends_with(&wanted)).expect("the volume's file");
+        let write = format!("write -q -P {byte} {} {PART}", part * PART);
+        self.script.push(format!("# qemu-io -c '{write}' on volume {}", view::name(volume)));
+        run_on_host("qemu-io", &["-f", "qcow2", "-c", &write, file.to_str().unwrap()]);
+    }
+
+    pub fn read_volume(&self, volume: &Value) -> Result<Content, String> {
+        if view::state(volume) == "archived" {
+            let id = view::text(&volume["status"]["archive"]["id"]);
+            return self.read_backup(&self.open_repository()?, id, "archive");
+        }
+        let name = view::name(volume);
+        let output = self.daemon.cli(&["volume", "export", name, "-", "--format", "raw"]);
+        if !output.status.success() {
+            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+        }
+        content_of(&output.stdout)
+    }
+
+    /// The files of the volumes in both pools.
+    pub fn pool_files(&self) -> Files {
+        let mut files = files_in(&self.path("data/pools"));
+        files.extend(files_in(&self.path("cold")));
+        files
+    }
+
+    pub fn repository_files(&self) -> Files {
+        files_in(&self.path("vault"))
+    }
+
+    /// Opens the repository with nothing but its key.
+    pub fn open_repository(&self) -> Result<Namespace, String> {
+        let location = Location::Directory(self.path("vault"));
+        let open = async { Repository::open(&location).await?.namespace(&self.key).await };
+        self.runtime.block_on(open).map_err(|error| error.to_string())
+    }
+
+    pub fn read_backup(&self, from: &Namespace, id: &str, disk: &str) -> Result<Content, String> {
+        let read = async { from.open_disk(id, disk).await?.read_uncached(0, 8 * PART).await };
+        content_of(&self.runtime.block_on(read).map_err(|error| error.to_string())?)
+    }
+}
+
+/// The inode, size and modification time of files.
+pub type Files = BTreeMap<PathBuf, (u64, u64, i64, i64)>;
+
+fn files_in(directory: &Path) -> Files {
+    let mut files = Files::new();
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let Ok(file) = entry.metadata() else { continue };
+        if file.is_dir() {
+            files.extend(files_in(&entry.path()));
+        } else {
+            files.insert(entry.path(), (file.ino(), file.len(), file.mtime(), file.mtime_nsec()));
+        }
+    }
+    files
+}
+
+/// Whether the command succeeds in time. It is killed otherwise.
+fn wait(child: &mut Child, limit: Duration) -> bool {
+    let deadline = Instant::now() + limit;
+    while child.try_wait().unwrap().is_none() && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(3));
+    }
+    child.kill().unwrap();
+    child.wait().unwrap().success()
+}
+
+/// Nothing writes to the second half of a disk.
+fn content_of(disk: &[u8]) -> Result<Content, String> {
+    let is_uniform = |part: &[u8]| part[1..] == part[..PART - 1];
+    let bytes: Vec<u8> =
+        disk.chunks_exact(PART).filter(|part| is_uniform(part)).map(|part| part[0]).collect();
+    match bytes[..] {
+        [a, b, c, d, 0, 0, 0, 0] if disk.len() == 8 * PART => Ok([a, b, c, d]),
+        _ => Err(format!("it has {} bytes that nobody wrote", disk.len())),
+    }
+}

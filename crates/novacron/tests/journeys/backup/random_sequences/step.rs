@@ -1,0 +1,131 @@
+//! The random steps. They name no objects, so any of them can be left out of a sequence.
+
+use novacron_raft_sim::Rng;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    CreateVm,
+    CreateVolume,
+    Write,
+    RenameVm,
+    RenameVolume,
+    DeleteVm,
+    DeleteVolume,
+    Attach,
+    Detach,
+    Protect,
+    Snapshot,
+    RestoreSnapshot,
+    DeleteSnapshot,
+    Clone,
+    BackUp,
+    DeleteBackup,
+    Pin,
+    Restore,
+    RestoreDisk,
+    RestoreInPlace,
+    Move,
+    Archive,
+    Recall,
+    Prune,
+    Scan,
+    Failover,
+    SetPolicy,
+    RecreatePolicy,
+    RunPolicy,
+    StepClock,
+    SaveState,
+    RestoreState,
+}
+
+/// What happens while a step's command runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    None,
+    /// The daemon is killed after this many milliseconds.
+    Kill(u64),
+    /// The state is backed up in the middle of the operation.
+    SaveState,
+    /// The mount point of the second pool is empty.
+    UnmountPool,
+    UnmountRepository,
+    /// The repository lists no backups.
+    HideBackups,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Step {
+    pub operation: Operation,
+    /// Select the objects, names and values.
+    pub choices: [u8; 3],
+    pub fault: Fault,
+}
+
+const WEIGHTS: [(Operation, usize); 32] = [
+    (Operation::CreateVm, 7),
+    (Operation::CreateVolume, 3),
+    (Operation::Write, 14),
+    (Operation::RenameVm, 5),
+    (Operation::RenameVolume, 2),
+    (Operation::DeleteVm, 4),
+    (Operation::DeleteVolume, 2),
+    (Operation::Attach, 3),
+    (Operation::Detach, 2),
+    (Operation::Protect, 2),
+    (Operation::Snapshot, 2),
+    (Operation::RestoreSnapshot, 2),
+    (Operation::DeleteSnapshot, 2),
+    (Operation::Clone, 2),
+    (Operation::BackUp, 7),
+    (Operation::DeleteBackup, 2),
+    (Operation::Pin, 2),
+    (Operation::Restore, 3),
+    (Operation::RestoreDisk, 1),
+    (Operation::RestoreInPlace, 5),
+    (Operation::Move, 6),
+    (Operation::Archive, 2),
+    (Operation::Recall, 3),
+    (Operation::Prune, 3),
+    (Operation::Scan, 1),
+    (Operation::Failover, 2),
+    (Operation::SetPolicy, 1),
+    (Operation::RecreatePolicy, 2),
+    (Operation::RunPolicy, 3),
+    (Operation::StepClock, 2),
+    (Operation::SaveState, 2),
+    (Operation::RestoreState, 2),
+];
+
+/// The first steps create something to lose.
+const OPENING: [Operation; 4] =
+    [Operation::CreateVm, Operation::Write, Operation::RecreatePolicy, Operation::CreateVolume];
+
+pub fn generate(seed: u64, count: usize) -> Vec<Step> {
+    let mut rng = Rng::new(seed);
+    let repeated = WEIGHTS.iter().flat_map(|(operation, weight)| vec![*operation; *weight]);
+    let operations: Vec<Operation> = repeated.collect();
+    let step = |number: usize| {
+        let operation = OPENING.get(number).copied().unwrap_or_else(|| rng.pick(&operations));
+        let choices = [(); 3].map(|()| u8::try_from(rng.below(256)).unwrap());
+        Step { operation, choices, fault: fault(&mut rng, operation) }
+    };
+    (0..count).map(step).collect()
+}
+
+/// Faults are most frequent in the operations that copy or delete data.
+fn fault(rng: &mut Rng, operation: Operation) -> Fault {
+    use Operation as Op;
+    let kill = Fault::Kill(rng.below(150));
+    let (one_in, faults): (u64, &[Fault]) = match operation {
+        Op::Move => (3, &[kill, Fault::SaveState, Fault::UnmountPool]),
+        Op::Prune | Op::Scan => (2, &[kill, Fault::UnmountRepository, Fault::HideBackups]),
+        Op::Restore | Op::RestoreInPlace | Op::RestoreDisk => (4, &[kill, Fault::SaveState]),
+        Op::Archive | Op::Recall => (4, &[kill, Fault::SaveState, Fault::UnmountRepository]),
+        Op::BackUp | Op::DeleteBackup => (10, &[kill, Fault::UnmountRepository]),
+        Op::Clone | Op::DeleteVm | Op::Snapshot | Op::RestoreSnapshot | Op::RunPolicy => {
+            (12, &[kill])
+        }
+        _ => return Fault::None,
+    };
+    if rng.below(one_in) == 0 { rng.pick(faults) } else { Fault::None }
+}

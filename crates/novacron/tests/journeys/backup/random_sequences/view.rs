@@ -1,0 +1,67 @@
+//! The objects that the API lists at one moment.
+
+use serde_json::Value;
+
+pub type Uid = String;
+
+#[derive(Debug, Default)]
+pub struct View {
+    pub vms: Vec<Value>,
+    pub volumes: Vec<Value>,
+    pub snapshots: Vec<Value>,
+    pub backups: Vec<Value>,
+    pub policy: Option<Value>,
+}
+
+impl View {
+    /// The disk names and volumes of a VM.
+    pub fn disks_of<'a>(&'a self, vm: &'a Value) -> impl Iterator<Item = (&'a str, &'a Value)> {
+        let disks = vm["spec"]["disks"].as_array().into_iter().flatten();
+        disks.filter_map(|disk| {
+            let volume =
+                self.volumes.iter().find(|volume| volume["meta"]["name"] == disk["volume"]);
+            Some((text(&disk["name"]), volume?))
+        })
+    }
+
+    /// The VM that has a volume, and the name of that disk.
+    pub fn user_of(&self, volume: &Value) -> Option<(&Value, &str)> {
+        self.vms.iter().find_map(|vm| {
+            let (disk, _) = self.disks_of(vm).find(|(_, other)| uid(other) == uid(volume))?;
+            Some((vm, disk))
+        })
+    }
+
+    pub fn vm_named(&self, wanted: &str) -> Option<&Value> {
+        self.vms.iter().find(|vm| name(vm) == wanted)
+    }
+}
+
+pub fn with_uid<'a>(objects: &'a [Value], wanted: &str) -> Option<&'a Value> {
+    objects.iter().find(|object| uid(object) == wanted)
+}
+
+pub fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+pub fn name(object: &Value) -> &str {
+    text(&object["meta"]["name"])
+}
+
+pub fn uid(object: &Value) -> Uid {
+    text(&object["meta"]["uid"]).to_owned()
+}
+
+pub fn state(object: &Value) -> &str {
+    text(&object["status"]["state"])
+}
+
+pub fn is_protected(vm: &Value) -> bool {
+    vm["spec"]["protected"] == true
+}
+
+/// The ID of a backup in its repository, which outlives the object.
+pub fn stored_id(backup: &Value) -> &str {
+    text(&backup["status"]["data"]["id"])
+}
