@@ -36,11 +36,12 @@ test('a restore in place proposes the renamed VM, and a copy can leave its label
   await dialog().getByLabel('Restore', { exact: true }).selectOption('in-place')
   await dialog().getByLabel('Type “old” to confirm').waitFor()
   await dialog().getByLabel('Restore', { exact: true }).selectOption('vm')
+  await dialog().getByLabel('Name', { exact: true }).fill('copy')
   await dialog().getByLabel(/Without labels/).check()
   await saveScreenshot(page, 'restore-options')
   await click('Restore', dialog())
   await dialog().waitFor({ state: 'hidden' })
-  assert.equal((await show('show', 'web-restored')).meta.labels?.tier, undefined)
+  assert.equal((await show('show', 'copy')).meta.labels?.tier, undefined)
 })
 
 test('the preview of a prune names the backup that it then deletes', async () => {

@@ -37,6 +37,10 @@ test('the plan is shown before any disk is chosen, and the VM keeps its MAC addr
 
   await files.setInputFiles([file('db.vmx', VMX), file('db.vmdk', diskContent())])
   await button.click()
+  await page.getByText(/but should be vmdk/).waitFor()
+  await page.getByLabel('Accept disks of any format and size').check()
+  server.expectedErrors = [/409/]
+  await button.click()
   await page.waitForURL(/\/vms\/old-db$/)
   const [{ spec }] = await server.list('vm')
   const volume = (await server.list('volume')).find(({ meta }) => meta.name === spec.disks[0].volume)
