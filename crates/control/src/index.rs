@@ -11,7 +11,7 @@
 //! | [`GROUP`] = group uid | spec of VMs | a group's VMs, which block its deletion |
 //! | `beside:GROUP` = `node/NAME`, `zone/NAME` | `vm#placement` | where a group's VMs are |
 //! | [`IMAGE`] = image uid | spec of VMs, volumes | objects that block image deletion |
-//! | [`COPIES`] = uid of a volume or snapshot | `volume#copying` | copies in progress from it |
+//! | [`COPIES`] = uid of a source | `volume#copying`, spec of images | copies in progress from it |
 //! | [`COPY`] = node name | `image#copies/NODE` | images that a node has fetched from others |
 //! | [`VM`] = VM uid | spec of snapshots | a VM's snapshots, also for its schedule |
 //! | [`LEAVING`] = VM uid | `volume#attachment` | volumes being detached from a VM |

@@ -130,6 +130,7 @@ pub(super) fn rename_snapshot(
 fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object<Snapshot>>> {
     check_not_deleting_or_migrating(vm)?;
     changes.require_no_waiters(vm)?;
+    volume_copy::require_no_copies(changes.state, &mut changes.txn, vm)?;
     crate::backup::require_no_running_backup(changes.state, &mut changes.txn, vm)?;
     let (state, uid) = (changes.state, vm.meta.uid.to_string());
     if let Some(left) = vm.status.left.first() {

@@ -93,7 +93,7 @@ pub(crate) fn import(
     } else {
         let meta = request.new_meta::<Image>(txn, draft.meta)?;
         let image = Object::<Image> { meta, spec: draft.spec, status: ImageStatus::default() };
-        request.put_new(txn, &image, rows(&project, &image.spec))?;
+        request.put_new(txn, &image, rows(request.state, &project, &image.spec)?)?;
         image
     };
     let task = task::start(request, txn, Action::Import, &image, 0)?;
@@ -117,11 +117,10 @@ pub(crate) fn require_unused(
     Ok(())
 }
 
-fn rows(project: &ProjectRef, spec: &ImageSpec) -> Vec<Row> {
+fn rows(state: &Snapshot, project: &ProjectRef, spec: &ImageSpec) -> Result<Vec<Row>> {
     let mut rows = vec![project_row(project), row(index::POOL, &spec.pool)];
-    let snapshot = super::vm_image::snapshot_key(project.uid, spec);
-    rows.extend(snapshot.map(|snapshot_key| row(index::WAITS_ON, &snapshot_key)));
-    rows
+    rows.extend(super::vm_image::source_rows(state, project.uid, spec)?);
+    Ok(rows)
 }
 
 /// Restarts a failed import under the same uid, which its users refer to. The failed import left no
@@ -138,7 +137,7 @@ fn restart_import(
     check_labels_and_annotations(&meta)?;
     meta.generation += 1;
     let image = Object::<Image> { meta, spec: draft.spec, status: ImageStatus::default() };
-    let rows = rows(project, &image.spec);
+    let rows = rows(request.state, project, &image.spec)?;
     rewrite(txn, request.state, Some(project.uid), failed, &image, Some(rows))?;
     let image_key = key::object::<Image>(Some(project.uid), failed.name());
     for record in request.state.object_records(&image_key) {

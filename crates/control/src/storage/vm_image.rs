@@ -1,5 +1,6 @@
 //! Images that are copied from the disks of a VM, for templates. The VM's node imports the image
-//! once its snapshot exists, and the snapshot is deleted afterwards.
+//! once its snapshot exists, and the snapshot is deleted afterwards. Until then, the VM cannot be
+//! renamed or deleted, so no other VM can take its name.
 
 use novacron_model::storage::image::{ImageSource, ImageSpec, ImageState};
 use novacron_model::storage::snapshot::SnapshotState;
@@ -9,14 +10,29 @@ use uuid::Uuid;
 
 use crate::admission::{ProjectRef, rewrite};
 use crate::compute::vm;
+use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::storage::{storage_placement, volume_copy};
 
 /// The key of the snapshot that an image is copied from, if any.
-pub(super) fn snapshot_key(project: Uuid, spec: &ImageSpec) -> Option<String> {
+fn snapshot_key(project: Uuid, spec: &ImageSpec) -> Option<String> {
     let ImageSource::Vm(copy) = &spec.source else { return None };
     let name = format!("{}.{}", copy.vm, copy.snapshot.as_ref()?);
     Some(key::object::<Snapshot>(Some(project), &name))
+}
+
+/// The index rows that protect the source of a new image, and wake the image when its snapshot
+/// changes.
+pub(super) fn source_rows(
+    state: &StateSnapshot,
+    project: Uuid,
+    spec: &ImageSpec,
+) -> Result<Vec<Row>> {
+    let ImageSource::Vm(copy) = &spec.source else { return Ok(Vec::new()) };
+    let source = object::expect::<Vm>(state, Some(project), copy.vm.as_str())?;
+    let mut rows = vec![row(index::COPIES, &source.meta.uid)];
+    rows.extend(snapshot_key(project, spec).map(|key| row(index::WAITS_ON, &key)));
+    Ok(rows)
 }
 
 /// The next step for an image that is copied from a VM; `None` if the image planner takes it.
@@ -30,7 +46,13 @@ pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<
     };
     let mut txn = Txn::new();
     if image.status.state != ImageState::Importing {
-        let Some(snapshot) = snapshot.filter(|it| it.meta.deleting.is_none()) else {
+        let mut rows = state.get(image_key).map(|record| record.index.to_vec()).unwrap_or_default();
+        if rows.iter().any(|(name, _)| name == index::COPIES) {
+            rows.retain(|(name, _)| name != index::COPIES);
+            object::update(&mut txn, state, Some(project.uid), &image, &image, rows)?;
+            return Ok(Some(Plan::commit(txn.freeing())));
+        }
+        let Some(snapshot) = snapshot.filter(|snapshot| snapshot.meta.deleting.is_none()) else {
             return Ok(None);
         };
         if volume_copy::require_no_copies(state, &mut txn, &snapshot).is_err() {

@@ -111,7 +111,7 @@ pub(crate) fn finish(object_key: &str, volume: &Object<Volume>) -> Option<Txn> {
     ready.then(|| Txn::new().delete(key::section(object_key, COPYING)))
 }
 
-/// Requires that no copy is being made from this volume or snapshot, now or at commit.
+/// Requires that no copy is being made from this object, now or at commit.
 pub(crate) fn require_no_copies<K: Kind>(
     state: &StateSnapshot,
     txn: &mut Txn,
@@ -129,13 +129,14 @@ pub(crate) fn require_no_copies<K: Kind>(
     Ok(())
 }
 
-/// Applies [`require_no_copies`] to all disks of a VM.
+/// Applies [`require_no_copies`] to a VM and all its disks.
 pub(crate) fn require_no_disk_copies(
     state: &StateSnapshot,
     txn: &mut Txn,
     project: &ProjectRef,
     vm: &Object<Vm>,
 ) -> Result<()> {
+    require_no_copies(state, txn, vm)?;
     for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         if let Some(volume) = object::get::<Volume>(state, Some(project.uid), name.as_str())? {
             require_no_copies(state, txn, &volume)?;

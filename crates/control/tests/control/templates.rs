@@ -1,6 +1,9 @@
 //! Templates: what they copy from a VM, and their versions.
 
-use novacron_model::{Image, Network, ScalingGroup, Secret, Snapshot, Template, Vm};
+use novacron_control::rename::rename;
+use novacron_model::{
+    Group, Image, KindId, Name, Network, ScalingGroup, Secret, Snapshot, Template, Vm,
+};
 use serde_json::json;
 
 use super::fixture::{World, error_text};
@@ -39,6 +42,49 @@ fn a_template_copies_a_running_vm_without_its_identity() {
     world.delete::<Template>("web-v1", false).unwrap();
     world.run();
     assert_eq!(world.list::<Image>().len(), 1, "the copied disks go with their template");
+}
+
+#[test]
+fn no_other_vm_takes_the_name_of_one_that_is_being_copied() {
+    let mut world = World::single();
+    world.create::<Vm>("web", member_vm(1)).unwrap();
+    world.run();
+    world.create::<Template>("app", json!({"from": {"vm": "web"}})).unwrap();
+    world.run_event_driven();
+    let new_name = Name::new("old").unwrap();
+    let rename_vm =
+        |world: &mut World| world.submit(|request| rename(request, KindId::Vm, "web", &new_name));
+    for refused in [rename_vm(&mut world), world.delete::<Vm>("web", true)] {
+        let error = error_text(refused);
+        assert!(error.contains("is being copied into image \"template-app-1\""), "{error}");
+    }
+
+    let content = json!({"kind": "disk", "ready": world.now.to_string(), "virtual_size": 1 << 30});
+    world.report(&world.key::<Image>("template-app-1"), "content", &content);
+    world.run_event_driven();
+    rename_vm(&mut world).unwrap();
+    world.delete::<Vm>("old", false).unwrap();
+}
+
+#[test]
+fn what_only_a_pinned_version_names_is_neither_renamed_nor_deleted() {
+    let mut world = World::single();
+    world.create::<Group>("rack", json!({"policy": "affinity"})).unwrap();
+    let mut first = member_vm(1);
+    first["groups"] = json!(["rack"]);
+    world.create::<Template>("app", json!({"vm": first})).unwrap();
+    let policy = json!({"min": 0, "max": 1, "size": 0});
+    let group = json!({"template": "app", "template_version": 1, "policy": policy});
+    world.create::<ScalingGroup>("web", group).unwrap();
+    world.set::<Template>("app", &json!({"vm": member_vm(2)})).unwrap();
+    world.run();
+    assert!(world.get::<Template>("app").spec.vm.groups.is_empty());
+    let new_name = Name::new("shelf").unwrap();
+    let renamed = world.submit(|request| rename(request, KindId::Group, "rack", &new_name));
+    for refused in [renamed, world.delete::<Group>("rack", false)] {
+        let error = error_text(refused);
+        assert!(error.contains("is used by scaling group \"web\""), "{error}");
+    }
 }
 
 #[test]
