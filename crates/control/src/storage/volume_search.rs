@@ -103,18 +103,32 @@ pub(super) fn plan(
             }
             note_difference(&mut txn, volume, found, now)?;
         }
-        None if status.search_result.is_none() || status.search_error().is_some() => {
-            return Ok(Plan::default());
+        None if status.search_result.is_none() => return Ok(Plan::default()),
+        // The node keeps searching, and only a move is ended.
+        None if status.search_error().is_some() => {
+            let cancelled = cancel_move(state, &mut txn, &project, volume, now)?;
+            return Ok(if cancelled { Plan::commit(txn) } else { Plan::default() });
         }
         None => {}
     }
-    if let Some(moving) = status.moving.clone() {
-        let moving = VolumeMove { cancelled: true, ..moving };
-        txn.merge(volume_move::end_move(state, &project, &updated, &moving, now)?);
-    }
+    cancel_move(state, &mut txn, &project, &updated, now)?;
     delete_section(&mut txn, state, volume_key, REQUESTED_AT);
     delete_section(&mut txn, state, volume_key, RESULT);
     Ok(Plan::commit(txn))
+}
+
+/// Returns whether the volume had a move.
+fn cancel_move(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    volume: &Object<Volume>,
+    now: Time,
+) -> Result<bool> {
+    let Some(moving) = volume.status.moving.clone() else { return Ok(false) };
+    let moving = VolumeMove { cancelled: true, ..moving };
+    txn.merge(volume_move::end_move(state, project, volume, &moving, now)?);
+    Ok(true)
 }
 
 fn delete_section(txn: &mut Txn, state: &Snapshot, volume_key: &str, section: &str) {

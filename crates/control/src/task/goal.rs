@@ -74,11 +74,14 @@ pub(crate) fn of_volume(
         return Ok(Verdict::Wait);
     }
     evaluate_target::<Volume>(state, project, task, |task, volume| {
-        if matches!(task.spec.action, Action::Archive | Action::Recall) {
-            return crate::storage::archive::evaluate_task(task, volume);
-        }
         if task.spec.action == Action::Detach {
             return attachment::evaluate(state, project, task, volume);
+        }
+        if let Some(error) = volume.status.search_error() {
+            return Verdict::Failed(error.clone());
+        }
+        if matches!(task.spec.action, Action::Archive | Action::Recall) {
+            return crate::storage::archive::evaluate_task(task, volume);
         }
         if volume.status.location.is_none()
             && let Ok(SourceState::Failed(error)) = pending_image::of_volume(state, project, volume)

@@ -4,13 +4,15 @@ use expect_test::expect;
 use novacron_control::Admitted;
 use novacron_control::cluster::join_token;
 use novacron_control::cluster::member::{self, Joining, version};
+use novacron_control::storage::volume_move;
 use novacron_model::cluster::join_token::JoinTokenSpec;
 use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::node::NodeState;
 use novacron_model::compute::vm::start_era;
 use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::storage::volume_search::RESULT;
 use novacron_model::{
-    Bytes, Error, Image, JoinToken, Member, Name, Node, Result, Seconds, Time, Vm, Volume,
+    Bytes, Error, Image, JoinToken, Member, Name, Node, Pool, Result, Seconds, Time, Vm, Volume,
 };
 use novacron_store::CommitError;
 use novacron_store::version::KNOWN;
@@ -37,7 +39,7 @@ fn three_members() -> World {
     world
 }
 
-fn register(world: &mut World, name: &str, number: u64, address: &str) -> Result<()> {
+pub fn register(world: &mut World, name: &str, number: u64, address: &str) -> Result<()> {
     let (uid, name) = (world.fresh_uid(), Name::new(name)?);
     let txn = member::register(&world.snapshot(), world.now, uid, &name, number, address)?;
     world.commit(&txn).map_err(|error| novacron_control::commit_error(&error))
@@ -546,4 +548,44 @@ fn member_that_joined_after_a_backup_counts_as_removed_after_restore() {
             .unwrap();
         assert_eq!(member::was_assigned(&world.snapshot(), 2), is_restored);
     }
+}
+
+#[test]
+fn a_restored_state_of_version_4_is_searched_for_its_volumes() {
+    let mut world = one_member();
+    world.create::<Volume>("data", json!({"size": 1 << 30})).unwrap();
+    world.run();
+    world.activate_version(4);
+    let (uid, name) = (world.fresh_uid(), Name::new("n1").unwrap());
+    let txn = member::start_over(&world.snapshot(), world.now, uid, &name, 2).unwrap();
+    world.commit(&txn).unwrap();
+    assert_eq!(novacron_store::version::active(world.snapshot().state()), 5);
+    assert!(world.get::<Volume>("data").status.is_being_searched());
+}
+
+#[test]
+fn the_tasks_of_a_restored_state_end_if_their_volume_is_not_found() {
+    let mut world = one_member();
+    world.create::<Pool>("cold", json!({"path": "/srv/cold"})).unwrap();
+    world.create::<Volume>("data", json!({"size": 1 << 30})).unwrap();
+    world.run();
+    let usage = json!({"path": "/srv/cold", "total": 1_u64 << 40, "free": 1_u64 << 40});
+    world.report(&world.key::<Pool>("cold"), "nodes/n1", &json!({"node": "n1", "usage": usage}));
+    let (volume, wanted) = (world.get::<Volume>("data"), json!({"pool": "cold"}));
+    let wanted = serde_json::from_value(wanted).unwrap();
+    let moving = world.submit(|request| volume_move::start(request, &volume, &wanted)).unwrap();
+    let creation = world.create::<Volume>("logs", json!({"size": 1 << 30})).unwrap();
+    world.run_control_loop();
+
+    let (uid, name) = (world.fresh_uid(), Name::new("n1").unwrap());
+    let txn = member::start_over(&world.snapshot(), world.now, uid, &name, 2).unwrap();
+    world.commit(&txn).unwrap();
+    let result = json!({"error": Error::unavailable("no pool has its data")});
+    for name in ["data", "logs"] {
+        world.report(&world.key::<Volume>(name), RESULT, &result);
+    }
+    world.run_control_loop();
+    assert!(world.outcome(moving).starts_with("cancelled"), "{}", world.outcome(moving));
+    assert!(world.outcome(creation).contains("no pool has its data"));
+    assert!(world.get::<Volume>("data").status.search_error().is_some());
 }

@@ -106,11 +106,6 @@ fn overwritten_volume(
             .hint("restore single disks with --disk, or restore the VM as a copy")
     })?;
     let volume = object::expect::<Volume>(state, Some(project.uid), name.as_str())?;
-    let data = volume.status.data.as_ref().filter(|data| data.ready.is_some());
-    if data.is_none_or(|data| data.size.unwrap_or(volume.spec.size) < disk.size) {
-        let message = format!("volume \"{name}\" is not ready, or smaller than {}", disk.size);
-        return Err(Error::conflict(message).hint("resize it, or restore the VM as a copy"));
-    }
     // Another backup may replace a restore that keeps failing.
     let is_failing = |restore: &VolumeRestore| {
         let progress = volume.status.restore_progress(restore.request);
@@ -119,6 +114,11 @@ fn overwritten_volume(
     volume_search::check_found(&volume)?;
     if !volume.status.restoring.as_ref().is_some_and(is_failing) {
         check_complete(&volume)?;
+    }
+    let data = volume.status.data.as_ref().filter(|data| data.ready.is_some());
+    if data.is_none_or(|data| data.size.unwrap_or(volume.spec.size) < disk.size) {
+        let message = format!("volume \"{name}\" is not ready, or smaller than {}", disk.size);
+        return Err(Error::conflict(message).hint("resize it, or restore the VM as a copy"));
     }
     require_unchanged(txn, Some(project.uid), &volume);
     Ok(volume)
@@ -146,8 +146,8 @@ pub(crate) fn in_place_goal(
         let status = object::by_key::<Volume>(state, volume_key)?.map(|it| it.status);
         let status = status.unwrap_or_default();
         let progress = status.restore_progress(task.meta.uid);
-        if let Some(error) = progress.and_then(|progress| progress.error.clone()) {
-            return Ok(Verdict::Failed(error));
+        if let Some(error) = status.search_error().or_else(|| progress?.error.as_ref()) {
+            return Ok(Verdict::Failed(error.clone()));
         }
         if status.restoring.as_ref().is_some_and(|restore| restore.request == task.meta.uid) {
             verdict = Verdict::Wait;
