@@ -130,9 +130,10 @@ impl Site {
         let volume = self.world.get::<Volume>(vm.spec.disks[0].volume.as_ref().unwrap().as_str());
         let disk = json!({"name": "root", "volume_uid": volume.meta.uid, "size": 1 << 30,
             "format": "qcow2", "pool": "default"});
+        let predecessors = &backup.status.source.as_ref().unwrap().predecessors;
         json!({"id": backup.meta.uid, "vm_uid": vm.meta.uid, "taken": self.world.now,
             "consistency": "crash", "disks": [disk], "read": 0, "stored": 1 << 20,
-            "duration_ms": 0})
+            "duration_ms": 0, "predecessors": predecessors})
     }
 
     fn work_on_job(&mut self) -> bool {

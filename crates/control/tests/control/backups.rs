@@ -1,16 +1,19 @@
 //! Restores and attached backups, and the operations that they exclude.
 
-use novacron_control::backup::{restore, secrets};
+use novacron_control::backup::{pin, restore, secrets};
 use novacron_control::cluster::maintenance;
 use novacron_control::compute::vm;
 use novacron_model::compute::vm::Run;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Backup, Network, Node, Repository, Result, Snapshot, Vm, Volume};
+use novacron_model::{
+    Backup, BackupJob, Image, Network, Node, Project, Repository, Result, Snapshot, Vm, Volume,
+};
 use serde_json::{Value, from_value, json};
 use uuid::Uuid;
 
 use super::backup_fixture::Site;
 use super::fixture::{World, error_text};
+use super::members::register;
 
 fn back_up(world: &mut World, name: &str) -> Result<Option<Uuid>> {
     world.create::<Backup>(name, json!({"vm": "web", "repository": "vault"}))
@@ -155,4 +158,49 @@ fn a_drain_does_not_stop_a_vm_during_its_backup() {
     site.settle();
     site.world.run();
     assert_eq!(site.world.get::<Vm>("web").spec.run, Run::Stopped);
+}
+
+#[test]
+fn nothing_that_release_0_2_0_cannot_read_is_stored_while_a_node_may_run_it() {
+    let mut world = site().world;
+    register(&mut world, "n1", 1, "10.0.0.1:7601").unwrap();
+    world.activate_version(4);
+    let backup = world.get::<Backup>("one");
+    let job = |more: Value| {
+        let mut spec = json!({"repository": "vault"});
+        spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        spec
+    };
+    let attempts = [
+        world.submit(|request| pin::set(request, &backup, true)),
+        world.create::<Backup>("two", job(json!({"vm": "web", "pinned": true}))),
+        world.create::<Backup>("two", job(json!({"vm": "web", "exclude_disks": ["root"]}))),
+        restore_one(&mut world, json!({"name": "copy", "skip_damaged": true})),
+        restore_one(&mut world, json!({"name": "copy", "keep_identity": true})),
+        world.create::<BackupJob>("job", job(json!({"operation": "repair", "from": "offsite"}))),
+        world.create::<BackupJob>("job", job(json!({"operation": "prune", "allow_empty": true}))),
+        world.set::<Repository>("vault", &json!({"path": "/srv/moved"})).map(|()| None),
+        world.set::<Repository>("vault", &json!({"id": "0".repeat(32)})).map(|()| None),
+        world.create::<Image>("disk", json!({"source": {"upload": {}}, "format": "raw"})),
+    ];
+    for (number, attempt) in attempts.into_iter().enumerate() {
+        let error = error_text(attempt);
+        assert!(error.contains("cluster version 5"), "{number}: {error}");
+    }
+}
+
+#[test]
+fn another_project_cannot_block_an_identity_by_claiming_it() {
+    let mut site = site();
+    let identity = site.world.get::<Vm>("web").meta.uid;
+    site.world.create::<Project>("other", json!({})).unwrap();
+    let own = std::mem::replace(&mut site.world.project_name, "other");
+    let claim = json!({"disks": [{"name": "root", "size": 1 << 30}], "smbios_uuid": identity});
+    site.world.create::<Vm>("claim", claim).unwrap();
+    site.world.project_name = own;
+    site.world.set::<Vm>("web", &json!({"protected": false})).unwrap();
+    site.world.delete::<Vm>("web", true).unwrap();
+    site.settle();
+    restore_one(&mut site.world, json!({"keep_identity": true})).unwrap();
+    assert_eq!(site.world.get::<Vm>("web").spec.smbios_uuid, Some(identity));
 }

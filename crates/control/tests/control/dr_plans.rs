@@ -70,6 +70,42 @@ fn the_rpo_is_that_of_the_vm_with_the_oldest_backup() {
     assert!(status(&site).reason.unwrap().contains("\"typo\" has no backup"));
 }
 
+fn back_up_at(site: &mut Site, vm: &str, name: &str, clock_offset: i64) {
+    site.world.advance_clock(60 + clock_offset);
+    site.world.create::<Backup>(name, json!({"vm": vm, "repository": "vault"})).unwrap();
+    site.settle();
+    site.world.advance_clock(-clock_offset);
+}
+
+fn chosen_backup(site: &mut Site, vm: &str) -> String {
+    site.world.run();
+    let points = status(site).readiness.unwrap().vms;
+    points.into_iter().find(|point| point.vm.as_str() == vm).unwrap().backup.unwrap().to_string()
+}
+
+#[test]
+fn a_backup_from_the_future_gives_no_recovery_point() {
+    let mut site = site();
+    back_up_at(&mut site, "web", "ahead", 365 * 86_400);
+    assert_eq!(chosen_backup(&mut site, "web"), "ahead");
+    assert_eq!(status(&site).state, DrPlanState::AtRisk);
+    assert!(status(&site).reason.unwrap().contains("\"web\" is dated in the future"));
+    back_up_at(&mut site, "web", "later", 0);
+    assert_eq!(chosen_backup(&mut site, "web"), "later");
+    assert_eq!(status(&site).state, DrPlanState::Ready);
+}
+
+#[test]
+fn a_deleted_vm_with_a_backup_from_the_future_does_not_hide_its_successor() {
+    let mut site = site();
+    back_up_at(&mut site, "web", "ahead", 365 * 86_400);
+    lose_vms(&mut site, &["web"]);
+    site.world.create::<Vm>("web", json!({"disks": [{"name": "root", "size": 1 << 30}]})).unwrap();
+    site.settle();
+    back_up_at(&mut site, "web", "successor", 0);
+    assert_eq!(chosen_backup(&mut site, "web"), "successor");
+}
+
 #[test]
 fn a_test_boots_isolated_copies_in_order_measures_the_rto_and_deletes_them() {
     let mut site = site();

@@ -273,3 +273,18 @@ fn a_new_reference_and_the_deletion_of_its_target_do_not_both_commit() {
     let error = error_text(world.delete::<model::Network>("other", false));
     assert!(error.contains("is used by DR plan \"plan\""), "{error}");
 }
+
+#[test]
+fn a_tiering_policy_whose_project_an_older_release_deleted_is_suspended() {
+    let mut world = Site::new(&[]).world;
+    world.create::<model::Project>("team", json!({})).unwrap();
+    let spec = json!({"projects": ["team"], "apply": true});
+    world.create::<model::TieringPolicy>("cool", spec).unwrap();
+    let state = world.snapshot();
+    let project = state.object_records(&world.key::<model::Project>("team"));
+    let deletes = project.iter().map(|record| record.key.clone()).collect();
+    world.commit(&Txn { deletes, ..Txn::new() }).unwrap();
+    world.commit(&novacron_control::audit(&world.snapshot(), world.now).txn.unwrap()).unwrap();
+    assert!(!world.get::<model::TieringPolicy>("cool").spec.apply);
+    assert!(world.events().contains("no longer applies its plan"), "{}", world.events());
+}
