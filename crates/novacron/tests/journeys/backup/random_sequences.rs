@@ -9,16 +9,15 @@ mod site;
 mod step;
 mod view;
 
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use self::model::Model;
 use self::site::Site;
-use self::step::Step;
+use self::step::{Focus, Step};
 
 const STEPS: usize = 100;
 /// Seeds for each of the four tests: 20,000 steps in the nightly.
-const NIGHTLY_SEEDS: u64 = 50;
+const NIGHTLY_SEEDS: usize = 50;
 const SHRINK_TIME_MAX: Duration = Duration::from_mins(3);
 
 /// A step after which the data was not what the model expects.
@@ -67,17 +66,17 @@ fn shrink(mut steps: Vec<Step>, mut violation: Violation) -> Violation {
     violation
 }
 
-fn seeds(part: u64) -> Range<u64> {
+fn seeds(focus: Focus) -> Vec<u64> {
+    let is_own = |seed: &u64| Focus::of_seed(*seed) == focus;
     if let Ok(seed) = std::env::var("NOVACRON_SEED") {
-        let seed: u64 = seed.parse().unwrap();
-        return seed..seed + u64::from(part == 0);
+        return [seed.parse().unwrap()].into_iter().filter(is_own).collect();
     }
     let count = if std::env::var_os("NOVACRON_NIGHTLY").is_some() { NIGHTLY_SEEDS } else { 1 };
-    part * NIGHTLY_SEEDS..part * NIGHTLY_SEEDS + count
+    (0..).filter(is_own).take(count).collect()
 }
 
-fn assert_no_data_is_lost(part: u64) {
-    for seed in seeds(part) {
+fn assert_no_data_is_lost(focus: Focus) {
+    for seed in seeds(focus) {
         let steps = step::generate(seed, STEPS);
         if let Err(violation) = run(&steps) {
             eprintln!("seed {seed}: {}\n{}", violation.problem, violation.script.join("\n"));
@@ -88,21 +87,21 @@ fn assert_no_data_is_lost(part: u64) {
 }
 
 #[test]
-fn the_first_seeds_lose_no_data() {
-    assert_no_data_is_lost(0);
+fn reused_names_lose_no_data() {
+    assert_no_data_is_lost(Focus::Names);
 }
 
 #[test]
-fn the_second_seeds_lose_no_data() {
-    assert_no_data_is_lost(1);
+fn absent_storage_loses_no_data() {
+    assert_no_data_is_lost(Focus::Absence);
 }
 
 #[test]
-fn the_third_seeds_lose_no_data() {
-    assert_no_data_is_lost(2);
+fn old_states_lose_no_data() {
+    assert_no_data_is_lost(Focus::OldState);
 }
 
 #[test]
-fn the_fourth_seeds_lose_no_data() {
-    assert_no_data_is_lost(3);
+fn wrong_clocks_lose_no_data() {
+    assert_no_data_is_lost(Focus::Clocks);
 }

@@ -11,7 +11,7 @@ use super::view::{View, is_protected, name, state, stored_id, text, uid, with_ui
 use crate::support::daemon::eventually;
 
 /// There are few names, so that they are soon used again.
-const VM_NAMES: [&str; 4] = ["web", "db", "app", "mail"];
+const VM_NAMES: [&str; 6] = ["web", "db", "app", "mail", "dns", "git"];
 const VOLUME_NAMES: [&str; 4] = ["data", "logs", "web-root", "db-root"];
 
 /// A command line, and what it may change.
@@ -86,10 +86,36 @@ impl<'a> Chooser<'a> {
         all.get(self.choices[choice].checked_rem(all.len())?).copied()
     }
 
-    /// A VM name that is free, if there is one.
+    /// Picks one of the preferred objects, if there is one, three times out of four.
+    fn pick_mostly(
+        &self,
+        choice: usize,
+        among: &[&'a Value],
+        is_preferred: impl Fn(&'a Value) -> bool,
+    ) -> Option<&'a Value> {
+        let is_picky = !self.choices[2].is_multiple_of(4);
+        let preferred = among.iter().copied().filter(|each| is_picky && is_preferred(each));
+        self.pick(choice, preferred).or_else(|| self.pick(choice, among.iter().copied()))
+    }
+
+    /// Whether the model knows the content of a volume.
+    fn has_data(&self, volume: &Value) -> bool {
+        self.model.volumes.contains_key(&uid(volume))
+    }
+
+    fn is_usable(&self, vm: &'a Value) -> bool {
+        let mut disks = self.view.disks_of(vm).peekable();
+        disks.peek().is_some() && disks.all(|(_, volume)| self.has_data(volume))
+    }
+
+    /// A name that neither a VM nor its root volume would clash with, if there is one.
     fn new_vm_name(&self) -> &'static str {
         let mut names = VM_NAMES.into_iter().cycle().skip(self.choices[1] % 2).take(VM_NAMES.len());
-        names.find(|name| self.view.vm_named(name).is_none()).unwrap_or(VM_NAMES[0])
+        let is_free = |vm: &&str| {
+            let is_root = |volume: &Value| name(volume) == format!("{vm}-root");
+            self.view.vm_named(vm).is_none() && !self.view.volumes.iter().any(is_root)
+        };
+        names.find(is_free).unwrap_or(VM_NAMES[0])
     }
 
     fn new_volume_name(&self) -> &'static str {
@@ -114,10 +140,12 @@ impl<'a> Chooser<'a> {
     fn vm_command(&self, operation: Operation) -> Option<Command> {
         let new = self.new_vm_name();
         if operation == Operation::CreateVm {
-            let line = format!("create {new} --disk {DISK_SIZE} --memory 64MiB --no-ssh-key");
+            let size = format!("--disk {DISK_SIZE} --cpus 1 --memory 64MiB");
+            let line = format!("create {new} {size} --no-ssh-key");
             return Some((line, empty_volume("root", false)));
         }
-        let object = self.pick(0, &self.view.vms)?;
+        let vms: Vec<&Value> = self.view.vms.iter().collect();
+        let object = self.pick_mostly(0, &vms, |vm| self.is_usable(vm))?;
         let vm = name(object);
         match operation {
             Operation::RenameVm => plain(format!("rename {vm} {new}")),
@@ -146,7 +174,8 @@ impl<'a> Chooser<'a> {
 
     /// Only what the preview names may go, and never a protected VM or an independent volume.
     fn delete_vm(&self, site: &Site) -> Option<Command> {
-        let vm = self.pick(0, &self.view.vms)?;
+        let vms: Vec<&Value> = self.view.vms.iter().collect();
+        let vm = self.pick_mostly(0, &vms, |vm| !self.is_usable(vm))?;
         let preview = site.call("DELETE", &format!("vms/{}?dry_run=true", name(vm)));
         let named = preview["goes"].as_array().into_iter().flatten();
         let named = named.map(|object| text(&object["uid"]).to_owned()).chain([uid(vm)]);
@@ -169,7 +198,9 @@ impl<'a> Chooser<'a> {
             Operation::DeleteVolume => self.view.user_of(volume).is_none(),
             _ => true,
         };
-        let object = self.pick(0, self.view.volumes.iter().filter(is_candidate))?;
+        let candidates: Vec<&Value> = self.view.volumes.iter().filter(is_candidate).collect();
+        let wants_data = operation != Operation::DeleteVolume;
+        let object = self.pick_mostly(0, &candidates, |each| self.has_data(each) == wants_data)?;
         let volume = name(object);
         let other_pool = if object["spec"]["pool"] == "cold" { "default" } else { "cold" };
         match operation {

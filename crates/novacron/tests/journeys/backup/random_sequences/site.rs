@@ -26,7 +26,7 @@ pub const DISK_SIZE: &str = "1MiB";
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 const SETTLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long an operation may act on storage that is not mounted.
-const UNMOUNTED_TIME: Duration = Duration::from_millis(600);
+const UNMOUNTED_TIME: Duration = Duration::from_secs(1);
 
 pub struct Site {
     daemon: Daemon,
@@ -65,12 +65,17 @@ impl Site {
 
     /// Calls the API within the default project.
     pub fn call(&self, method: &str, path: &str) -> Value {
+        serde_json::from_slice(&self.response_body(method, path)).unwrap()
+    }
+
+    fn response_body(&self, method: &str, path: &str) -> Vec<u8> {
         let mut socket = UnixStream::connect(self.path("data/api.sock")).unwrap();
         let request = format!("{method} /v1/projects/default/{path} HTTP/1.0\r\n\r\n");
         socket.write_all(request.as_bytes()).unwrap();
-        let mut response = String::new();
-        socket.read_to_string(&mut response).unwrap();
-        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+        let mut response = Vec::new();
+        socket.read_to_end(&mut response).unwrap();
+        let head = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap();
+        response.split_off(head + 4)
     }
 
     fn list(&self, path: &str) -> Vec<Value> {
@@ -95,24 +100,32 @@ impl Site {
 
     pub fn run_with(&mut self, fault: Fault, line: &str) -> Result<bool, String> {
         let hidden = match fault {
-            Fault::UnmountPool => Some(self.path("cold")),
+            Fault::UnmountPool | Fault::StartWithoutPool => Some(self.path("cold")),
             Fault::UnmountRepository => Some(self.path("vault")),
             Fault::HideBackups => {
                 Some(self.path("vault/namespaces").join(self.key.namespace_id()).join("backups"))
             }
-            Fault::None | Fault::Kill(_) | Fault::SaveState => None,
+            Fault::None | Fault::Kill(_) | Fault::SaveState | Fault::ClockAhead => None,
         };
+        let steps_clock = fault == Fault::ClockAhead && self.clock.is_empty();
+        if steps_clock {
+            self.step_clock("+365d");
+        }
         let disk = self.path("disk");
         if let Some(mount_point) = &hidden {
             fs::rename(mount_point, &disk).unwrap();
             fs::create_dir(mount_point).unwrap();
+        }
+        if fault == Fault::StartWithoutPool {
+            self.kill_daemon();
+            self.start_daemon();
         }
         let mut command = self.daemon.command();
         command.args(line.split(' ')).stdin(Stdio::null()).stdout(Stdio::null());
         let errors = fs::File::create(self.path("errors")).unwrap();
         let mut child = command.stderr(errors).spawn().unwrap();
         let succeeded = match fault {
-            Fault::None => wait(&mut child, SETTLE_TIMEOUT),
+            Fault::None | Fault::ClockAhead => wait(&mut child, SETTLE_TIMEOUT),
             Fault::Kill(after) => wait(&mut child, Duration::from_millis(after)),
             Fault::SaveState => {
                 self.save_state_in_mid_operation(&mut child);
@@ -121,16 +134,26 @@ impl Site {
             _ => wait(&mut child, UNMOUNTED_TIME),
         };
         self.record(fault, line, succeeded);
-        if hidden.is_some() || matches!(fault, Fault::Kill(_)) {
-            self.daemon.lose_power();
-            if let Some(mount_point) = &hidden {
-                // The disk hides whatever was written to its mount point.
-                fs::remove_dir_all(mount_point).unwrap();
-                fs::rename(&disk, mount_point).unwrap();
-            }
+        let restarts = match fault {
+            Fault::Kill(_) | Fault::UnmountPool | Fault::StartWithoutPool => true,
+            Fault::UnmountRepository | Fault::HideBackups => !self.running_tasks().is_empty(),
+            Fault::None | Fault::SaveState | Fault::ClockAhead => false,
+        };
+        if restarts {
+            self.kill_daemon();
+        }
+        if let Some(mount_point) = &hidden {
+            // The disk hides whatever was written to its mount point.
+            fs::remove_dir_all(mount_point).unwrap();
+            fs::rename(&disk, mount_point).unwrap();
+        }
+        if restarts {
             self.start_daemon();
         }
         self.settle()?;
+        if steps_clock {
+            self.step_clock("");
+        }
         Ok(succeeded)
     }
 
@@ -156,13 +179,30 @@ impl Site {
 
     fn settle(&self) -> Result<(), String> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
-        while let Some(task) = self.running_tasks().first() {
+        // A recall that an attachment has started has no task.
+        let is_recalled = |volume: &Value| {
+            let status = &volume["status"];
+            status["archive"]["phase"] == "recalling"
+                && view::state(volume) != "failed"
+                && status["restored"]["error"].is_null()
+        };
+        let recall = || self.list("volumes").into_iter().find(is_recalled);
+        while let Some(work) = self.running_tasks().pop().or_else(recall) {
             if Instant::now() > deadline {
-                return Err(format!("a task does not end: {task}\n{}", self.daemon.log()));
+                return Err(format!("this does not end: {work}\n{}", self.daemon.log()));
             }
             std::thread::sleep(Duration::from_millis(10));
         }
         Ok(())
+    }
+
+    fn kill_daemon(&mut self) {
+        let pid = self.daemon.pid();
+        self.daemon.lose_power();
+        // libfaketime removes these only at a normal exit.
+        for name in ["faketime_shm", "sem.faketime_sem"] {
+            let _absent = fs::remove_file(format!("/dev/shm/{name}_{pid}"));
+        }
     }
 
     fn start_daemon(&mut self) {
@@ -172,7 +212,14 @@ impl Site {
             daemon = daemon.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("NO_FAKE_STAT", "1");
         }
         self.daemon = daemon;
-        self.daemon.up();
+        self.daemon.spawn();
+        // Polling with the CLI would slow the start down.
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        while UnixStream::connect(self.path("data/api.sock")).is_err() && Instant::now() < deadline
+        {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        self.daemon.ready();
         self.starts += 1;
     }
 
@@ -233,12 +280,12 @@ impl Site {
             let id = view::text(&volume["status"]["archive"]["id"]);
             return self.read_backup(&self.open_repository()?, id, "archive");
         }
-        let name = view::name(volume);
-        let output = self.daemon.cli(&["volume", "export", name, "-", "--format", "raw"]);
-        if !output.status.success() {
-            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+        let path = format!("volumes/{}/export?format=raw", view::name(volume));
+        let body = self.response_body("GET", &path);
+        match serde_json::from_slice::<Value>(&body) {
+            Ok(error) => Err(error.to_string()),
+            Err(_) => content_of(&body),
         }
-        content_of(&output.stdout)
     }
 
     /// The files of the volumes in both pools.
@@ -262,6 +309,14 @@ impl Site {
     pub fn read_backup(&self, from: &Namespace, id: &str, disk: &str) -> Result<Content, String> {
         let read = async { from.open_disk(id, disk).await?.read_uncached(0, 8 * PART).await };
         content_of(&self.runtime.block_on(read).map_err(|error| error.to_string())?)
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.kill_daemon();
+        }
     }
 }
 

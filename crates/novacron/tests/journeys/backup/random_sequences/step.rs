@@ -48,9 +48,41 @@ pub enum Fault {
     SaveState,
     /// The mount point of the second pool is empty.
     UnmountPool,
+    /// Likewise, and the daemon starts like that.
+    StartWithoutPool,
     UnmountRepository,
     /// The repository lists no backups.
     HideBackups,
+    /// The clock is a year ahead, and is corrected afterwards.
+    ClockAhead,
+}
+
+/// The operations that are more frequent in a sequence. Some losses need several of them in a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Focus {
+    Names,
+    Absence,
+    OldState,
+    Clocks,
+}
+
+const FOCUS_FACTOR: usize = 3;
+
+impl Focus {
+    pub fn of_seed(seed: u64) -> Self {
+        [Self::Names, Self::Absence, Self::OldState, Self::Clocks][(seed % 4) as usize]
+    }
+
+    fn factor(self, operation: Operation) -> usize {
+        use Operation as Op;
+        let operations: &[Operation] = match self {
+            Self::Names => &[Op::RenameVm, Op::RecreatePolicy, Op::RunPolicy],
+            Self::Absence => &[Op::Move, Op::Prune],
+            Self::OldState => &[Op::SaveState, Op::RestoreState, Op::Archive],
+            Self::Clocks => &[Op::BackUp, Op::Failover],
+        };
+        if operations.contains(&operation) { FOCUS_FACTOR } else { 1 }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -102,22 +134,26 @@ const OPENING: [Operation; 4] =
 
 pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     let mut rng = Rng::new(seed);
-    let repeated = WEIGHTS.iter().flat_map(|(operation, weight)| vec![*operation; *weight]);
+    let focus = Focus::of_seed(seed);
+    let repeated = WEIGHTS
+        .into_iter()
+        .flat_map(|(operation, weight)| vec![operation; weight * focus.factor(operation)]);
     let operations: Vec<Operation> = repeated.collect();
     let step = |number: usize| {
         let operation = OPENING.get(number).copied().unwrap_or_else(|| rng.pick(&operations));
         let choices = [(); 3].map(|()| u8::try_from(rng.below(256)).unwrap());
-        Step { operation, choices, fault: fault(&mut rng, operation) }
+        Step { operation, choices, fault: fault(&mut rng, operation, focus) }
     };
     (0..count).map(step).collect()
 }
 
 /// Faults are most frequent in the operations that copy or delete data.
-fn fault(rng: &mut Rng, operation: Operation) -> Fault {
+fn fault(rng: &mut Rng, operation: Operation, focus: Focus) -> Fault {
     use Operation as Op;
     let kill = Fault::Kill(rng.below(150));
     let (one_in, faults): (u64, &[Fault]) = match operation {
-        Op::Move => (3, &[kill, Fault::SaveState, Fault::UnmountPool]),
+        Op::Move => (3, &[kill, Fault::SaveState, Fault::UnmountPool, Fault::StartWithoutPool]),
+        Op::BackUp | Op::RunPolicy if focus == Focus::Clocks => (6, &[Fault::ClockAhead]),
         Op::Prune | Op::Scan => (2, &[kill, Fault::UnmountRepository, Fault::HideBackups]),
         Op::Restore | Op::RestoreInPlace | Op::RestoreDisk => (4, &[kill, Fault::SaveState]),
         Op::Archive | Op::Recall => (4, &[kill, Fault::SaveState, Fault::UnmountRepository]),
