@@ -30,6 +30,8 @@ use crate::storage::{unused_volume, volume, volume_search};
 use crate::task;
 
 pub(crate) const RESTORING: &str = "restoring";
+/// The annotation of a restored VM with the UID of its original.
+pub(crate) const RESTORED_FROM: &str = "novacron/restored-from";
 
 /// A complete backup, and the request that restores it.
 pub(crate) struct RestoreSource<'a> {
@@ -100,7 +102,8 @@ pub fn attach(
     Ok(Admitted::task(txn, task))
 }
 
-/// The VM that a request names with `flag`, or else the one that the backup was taken from.
+/// The VM that a request names with `flag`, or else the one that the backup was taken from, or its
+/// restored copy.
 fn target_vm(
     state: &Snapshot,
     project: &ProjectRef,
@@ -111,7 +114,8 @@ fn target_vm(
     let name = named.unwrap_or(&backup.spec.vm);
     let found = object::expect::<Vm>(state, Some(project.uid), name.as_str())?;
     let source = complete_data(backup)?.vm_uid;
-    if named.is_some() || found.meta.uid == source {
+    let is_copy = found.meta.annotations.get(RESTORED_FROM) == Some(&source.to_string());
+    if named.is_some() || found.meta.uid == source || is_copy {
         return Ok(found);
     }
     let all = object::list::<Vm>(state, Some(project.uid));

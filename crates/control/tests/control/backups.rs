@@ -204,3 +204,19 @@ fn another_project_cannot_block_an_identity_by_claiming_it() {
     restore_one(&mut site.world, json!({"keep_identity": true})).unwrap();
     assert_eq!(site.world.get::<Vm>("web").spec.smbios_uuid, Some(identity));
 }
+
+#[test]
+fn a_backup_is_attached_to_a_restored_copy_of_its_vm_but_not_to_a_namesake() {
+    let mut site = site();
+    site.world.set::<Vm>("web", &json!({"protected": false})).unwrap();
+    site.world.delete::<Vm>("web", true).unwrap();
+    site.settle();
+    let mut other = site.world.fork();
+    other.create::<Vm>("web", json!({"disks": [{"name": "root", "size": 1 << 30}]})).unwrap();
+    other.run();
+    assert!(error_text(attach_one(&mut other, json!({}))).contains("is of an earlier VM"));
+
+    restore_one(&mut site.world, json!({})).unwrap();
+    site.world.run();
+    attach_one(&mut site.world, json!({})).unwrap();
+}

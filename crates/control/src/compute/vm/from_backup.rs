@@ -21,7 +21,7 @@ use super::create::attach_all;
 use super::{check, copy_identity, disks, ha, hardware, ports, schedule};
 use crate::admission::{ProjectRef, Request};
 use crate::backup::boot_test;
-use crate::backup::restore::RestoreSource;
+use crate::backup::restore::{RESTORED_FROM, RestoreSource};
 use crate::network::port::address_row;
 use crate::{reference, task};
 
@@ -47,7 +47,8 @@ pub(crate) fn create_from_backup(
     log.extend(excluded.map(|disk| format!("disk \"{disk}\" was excluded from the backup")));
     boot_test::adapt_definition(source.body.purpose, backup.name(), &mut spec, &mut labels);
     let name = source.body.name.as_ref().unwrap_or(&backup.spec.vm);
-    let draft = DraftMeta { name: name.to_string(), labels, ..DraftMeta::default() };
+    let annotations = [(RESTORED_FROM.to_owned(), source.data.vm_uid.to_string())].into();
+    let draft = DraftMeta { name: name.to_string(), labels, annotations };
     let meta = request
         .new_meta::<Vm>(txn, draft)
         .map_err(|error| error.at("name").hint("choose another name with --as"))?;
