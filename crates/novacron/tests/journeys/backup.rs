@@ -1,14 +1,16 @@
 //! Backups and restores of real guests, also with crashes, damage and a lost cluster.
 
 mod boot_tests;
+mod clusters;
 mod crashes;
 mod disaster_recovery;
 mod disks;
 pub mod fixture;
 mod kill_sweep;
 mod lost_cluster;
+mod minio;
 mod random_sequences;
-mod recovery;
+pub mod recovery;
 mod repositories;
 mod safeguards;
 mod served;

@@ -2,59 +2,21 @@
 //! it.
 
 use std::fs;
-use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::fixture::{back_up, rescan_reason};
+use super::minio::Minio;
 use crate::cluster::membership::three_voters;
 use crate::compute::debian::BOOT;
-use crate::identity::tenants::run_with_stdin;
-use crate::support::daemon::{Daemon, eventually, free_port, guest, run_on_host};
+use crate::support::daemon::{Daemon, guest, run_on_host};
 
-const SECRET: &str = "test-secret";
 /// Keeps rewriting files, each named by its checksum once it is complete.
 const LOAD: &str = "mkdir -p /srv/load; cd /srv/load; while :; do \
     head -c 256K /dev/urandom > new; sync new; mv new sum-$(md5sum < new | cut -c1-32); \
     ls -t | tail -n +40 | xargs -r rm; sleep 1; done";
 const CHECK_LOAD: &str = "for file in sum-*; do \
     [ $file = sum-$(md5sum < $file | cut -c1-32) ] || exit 1; done";
-
-struct Minio {
-    process: Child,
-    address: String,
-}
-
-impl Minio {
-    fn start(directory: &Path) -> Self {
-        fs::create_dir_all(directory.join("data/backups")).unwrap();
-        let address = format!("127.0.0.1:{}", free_port());
-        let process = Command::new("minio")
-            .args(["server", "--quiet", "--certs-dir", "certs", "--address", &address, "data"])
-            .envs([("MINIO_ROOT_USER", "novacron"), ("MINIO_ROOT_PASSWORD", SECRET)])
-            .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")])
-            .current_dir(directory)
-            .stdout(Stdio::null())
-            .spawn();
-        let minio = Self { process: process.expect("minio is on PATH"), address };
-        eventually("MinIO's port", || TcpStream::connect(&minio.address).is_ok());
-        minio
-    }
-
-    fn connect(&self, daemon: &Daemon) {
-        let url = format!("http://{}/backups/site", self.address);
-        let create = ["repository", "create", "vault", "--s3", &url, "--access-key-id", "novacron"];
-        run_with_stdin(daemon.command().args(create), SECRET);
-    }
-}
-
-impl Drop for Minio {
-    fn drop(&mut self) {
-        let _killed = self.process.kill();
-        let _status = self.process.wait();
-    }
-}
 
 /// Polls slowly, to leave the CPU to the emulated guest.
 fn wait_until(daemon: &Daemon, script: &str) {
@@ -99,10 +61,10 @@ fn back_up_changes(daemon: &Daemon, name: &str) {
 fn a_new_cluster_restores_a_debian_guest_from_minio() {
     let outside = tempfile::tempdir().unwrap();
     let path = |name: &str| outside.path().join(name).to_str().unwrap().to_owned();
-    let minio = Minio::start(outside.path());
+    let minio = Minio::start(outside.path(), None);
     let (dir, nodes) = three_voters();
     let old = &nodes[0];
-    minio.connect(old);
+    assert!(minio.connect(old, "backups", &[]).status.success());
     let image = path("debian.raw");
     novacron_lab::debian_without_cloud_init(&guest("debian"), Path::new(&image)).unwrap();
     old.run(&["image", "import", &image, "--name", "debian"]);
@@ -128,7 +90,7 @@ fn a_new_cluster_restores_a_debian_guest_from_minio() {
     drop(dir);
 
     let new = Daemon::start();
-    minio.connect(&new);
+    assert!(minio.connect(&new, "backups", &[]).status.success());
     new.run(&["backup", "key", "import", &path("key"), "--repository", "vault"]);
     let started = Instant::now();
     new.run(&["backup", "restore", "migrated", "--instant"]);

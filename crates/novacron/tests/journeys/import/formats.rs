@@ -110,6 +110,13 @@ fn definitions_boot_with_the_disks_in_their_directory() {
     ] {
         let file = dir.path().join(format!("old.{name}"));
         fs::write(&file, text).unwrap();
+        if name == "conf" {
+            let refusal = daemon.fails_with(2, &["import", file.to_str().unwrap(), name]);
+            assert!(refusal.contains("may be data.raw or data.vmdk"), "{refusal}");
+            for disk in ["os.vmdk", "data.vmdk"] {
+                fs::remove_file(dir.path().join(disk)).unwrap();
+            }
+        }
         import_and_boot(&daemon, &file, name, bus, model);
     }
 }

@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 
 use super::writer::{self, create_pool, outcome, pool_of, start_move};
 use super::{block_pools, pool_contract};
+use crate::backup::fixture::{assert_same, back_up, create_repository, volume_content};
+use crate::backup::recovery::create_vm;
 use crate::cluster::membership::three_voters;
 use crate::migration::live::node_of;
 use crate::support::daemon::{Daemon, eventually, free_port, pid_of, processes, signal};
@@ -91,6 +93,44 @@ fn a_volume_moves_between_rbd_pools_and_is_deleted_after_a_crash() {
     daemon.run(&["delete", "web", "--yes", "--force"]);
     daemon.run(&["volume", "delete", "data", "--yes"]);
     assert_eq!(ceph.run("rbd", &["ls", Ceph::POOL]).unwrap(), "");
+}
+
+#[test]
+fn an_old_state_finds_the_volume_that_was_moved_to_rbd_since() {
+    let (ceph, dir) = (Ceph::start(free_port()).unwrap(), tempfile::tempdir().unwrap());
+    let mut daemon = Daemon::start();
+    add_pool(&daemon, &ceph);
+    create_repository(&daemon, &dir.path().join("vault"));
+    let content = create_vm(&daemon, dir.path(), &[]);
+    back_up(&daemon, "one");
+    let state = dir.path().join("state").to_str().unwrap().to_owned();
+    daemon.run(&["state", "backup", &state]);
+    daemon.run(&["volume", "move", "web-root", "--pool", "ceph", "--reset-change-tracking"]);
+
+    daemon.stop();
+    daemon.run(&["state", "restore", &state, "--replace"]);
+    daemon.up();
+    daemon.until(&["volume", "show", "web-root"], "the search", |volume| {
+        volume["spec"]["pool"] == "ceph" && volume["status"]["state"] == "ready"
+    });
+    assert_same(&volume_content(&daemon, "web-root"), &content, "after the state restore");
+    daemon.run(&["backup", "restore", "one", "--in-place", "--yes"]);
+    assert_same(&volume_content(&daemon, "web-root"), &content, "after a restore to RBD");
+}
+
+#[test]
+fn a_move_never_replaces_an_rbd_image() {
+    let (ceph, daemon) = (Ceph::start(free_port()).unwrap(), Daemon::start());
+    add_pool(&daemon, &ceph);
+    daemon.run(&["volume", "create", "data", "--size", "8MiB", "--pool", "ceph"]);
+    let image = format!("{}/{}", Ceph::POOL, ceph.run("rbd", &["ls", Ceph::POOL]).unwrap().trim());
+    daemon.run(&["volume", "move", "data", "--pool", "default"]);
+    ceph.run("rbd", &["create", &image, "--size", "3M"]).unwrap();
+    let before = ceph.run("rbd", &["info", &image]).unwrap();
+    let refused = daemon.cli(&["volume", "move", "data", "--pool", "ceph"]);
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(message.contains("already exists"), "{message}");
+    assert_eq!(ceph.run("rbd", &["info", &image]).unwrap(), before);
 }
 
 #[test]

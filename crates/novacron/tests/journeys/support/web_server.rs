@@ -4,7 +4,9 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{
+    BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair,
+};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
@@ -22,11 +24,16 @@ impl Authority {
         self.0.pem()
     }
 
-    /// A TLS configuration with a certificate from this CA.
-    pub fn server_config(&self, host: &str) -> ServerConfig {
+    pub fn issue(&self, host: &str) -> (Certificate, KeyPair) {
         let key = KeyPair::generate().unwrap();
         let own = CertificateParams::new(vec![host.to_owned()]).unwrap();
-        let certificate = own.signed_by(&key, &self.0).unwrap().der().clone();
+        (own.signed_by(&key, &self.0).unwrap(), key)
+    }
+
+    /// A TLS configuration with a certificate from this CA.
+    pub fn server_config(&self, host: &str) -> ServerConfig {
+        let (certificate, key) = self.issue(host);
+        let certificate = certificate.der().clone();
         let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
         ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()

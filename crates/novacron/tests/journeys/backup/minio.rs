@@ -1,0 +1,108 @@
+//! Repositories on a real S3 server, also with a private CA and with Object Lock.
+
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
+
+use super::fixture::{assert_same, back_up, volume_content};
+use super::recovery::create_vm;
+use crate::support::daemon::{Daemon, eventually, free_port, run_on_host};
+use crate::support::web_server::Authority;
+
+const USER: &str = "novacron";
+const SECRET: &str = "test-secret";
+
+/// A server with the bucket `backups`.
+pub struct Minio {
+    process: Child,
+    url: String,
+}
+
+impl Minio {
+    /// With an authority, it serves HTTPS.
+    pub fn start(directory: &Path, authority: Option<&Authority>) -> Self {
+        fs::create_dir_all(directory.join("data/backups")).unwrap();
+        if let Some(authority) = authority {
+            let (certificate, key) = authority.issue("127.0.0.1");
+            fs::create_dir(directory.join("certs")).unwrap();
+            fs::write(directory.join("certs/public.crt"), certificate.pem()).unwrap();
+            fs::write(directory.join("certs/private.key"), key.serialize_pem()).unwrap();
+        }
+        let address = format!("127.0.0.1:{}", free_port());
+        let process = Command::new("minio")
+            .args(["server", "--quiet", "--certs-dir", "certs", "--address", &address, "data"])
+            .envs([("MINIO_ROOT_USER", USER), ("MINIO_ROOT_PASSWORD", SECRET)])
+            .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")])
+            .current_dir(directory)
+            .stdout(Stdio::null())
+            .spawn();
+        let url = format!("{}://{address}", if authority.is_some() { "https" } else { "http" });
+        let minio = Self { process: process.expect("minio is on PATH"), url };
+        eventually("MinIO's port", || TcpStream::connect(&address).is_ok());
+        minio
+    }
+
+    /// Creates the repository `vault` in a bucket.
+    pub fn connect(&self, daemon: &Daemon, bucket: &str, more: &[&str]) -> Output {
+        let url = format!("{}/{bucket}/site", self.url);
+        let mut command = daemon.command();
+        command.args(["repository", "create", "vault", "--s3", &url, "--access-key-id", USER]);
+        let child =
+            command.args(more).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        writeln!(child.stdin.as_ref().unwrap(), "{SECRET}").unwrap();
+        child.wait_with_output().unwrap()
+    }
+
+    /// Creates a bucket that retains every object for a day.
+    fn create_locked_bucket(&self, ca_file: &str, bucket: &str) {
+        let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+                    <DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention>\
+                    </Rule></ObjectLockConfiguration>";
+        let credentials = format!("{USER}:{SECRET}");
+        let put = |target: &str, more: &[&str]| {
+            let url = format!("{}/{target}", self.url);
+            let signing = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &credentials];
+            let request = ["-fsS", "--retry", "5", "--cacert", ca_file, "-X", "PUT", &url];
+            let payload = ["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"];
+            run_on_host("curl", &[&request[..], &signing, &payload, more].concat());
+        };
+        put(bucket, &["-H", "x-amz-bucket-object-lock-enabled: true"]);
+        put(&format!("{bucket}?object-lock="), &["--data-binary", rule]);
+    }
+}
+
+impl Drop for Minio {
+    fn drop(&mut self) {
+        let _killed = self.process.kill();
+        let _status = self.process.wait();
+    }
+}
+
+#[test]
+#[ignore = "needs MinIO on PATH; `make nightly AREA=backup` installs it"]
+fn a_bucket_with_object_lock_behind_a_private_ca_holds_backups() {
+    let (daemon, outside) = (Daemon::start(), tempfile::tempdir().unwrap());
+    let authority = Authority::new("company");
+    let minio = Minio::start(outside.path(), Some(&authority));
+    let ca_file = outside.path().join("ca.pem").to_str().unwrap().to_owned();
+    fs::write(&ca_file, authority.pem()).unwrap();
+    minio.create_locked_bucket(&ca_file, "locked");
+
+    let untrusted = minio.connect(&daemon, "locked", &[]);
+    let message = String::from_utf8_lossy(&untrusted.stderr);
+    assert!(!untrusted.status.success() && message.contains("--ca"), "{message}");
+    let _absent = daemon.cli(&["repository", "delete", "vault", "--yes"]);
+    let trusted = minio.connect(&daemon, "locked", &["--ca", &ca_file]);
+    assert!(trusted.status.success(), "{}", String::from_utf8_lossy(&trusted.stderr));
+
+    let content = create_vm(&daemon, outside.path(), &[]);
+    back_up(&daemon, "one");
+    back_up(&daemon, "two");
+    daemon.run(&["backup", "pin", "two"]);
+    daemon.run(&["backup", "delete", "one", "--yes"]);
+    daemon.run(&["backup", "prune", "--grace", "0"]);
+    daemon.run(&["backup", "restore", "two", "--as", "copy"]);
+    assert_same(&volume_content(&daemon, "copy-root"), &content, "from a locked bucket");
+}
