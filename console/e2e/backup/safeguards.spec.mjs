@@ -66,6 +66,19 @@ test('a repository is repaired from another one, and its path can be edited', as
   await click('More for vault')
   await page.getByRole('menuitem', { name: /Edit/ }).click()
   assert.equal(await dialog().getByLabel('Path', { exact: true }).inputValue(), path.join(server.data, 'vault'))
+  server.expectedErrors = [/422/]
+  await dialog().getByLabel('Storage ID').fill('none')
+  await click('Save', dialog())
+  await dialog().getByText(/hexadecimal/).first().waitFor()
   await saveScreenshot(page, 'repository-edit')
   await click('Cancel', dialog())
+})
+
+test('a repository is pruned', async () => {
+  await click('More for offsite')
+  await page.getByRole('menuitem', { name: /Prune/ }).click()
+  await dialog().getByLabel(/lists no backups/).check()
+  await saveScreenshot(page, 'repository-prune')
+  await click('Prune', dialog())
+  await page.locator('tr[data-name="offsite"]').getByText(/prune: .* in use/).waitFor()
 })

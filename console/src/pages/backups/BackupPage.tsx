@@ -45,7 +45,7 @@ function Actions({ backup }: { backup: Backup }) {
       <RestoreButton backup={backup} className="btn btn-primary" />
       <button type="button" className="btn" disabled={!backup.status.data} onClick={verify}>Verify</button>
       <button type="button" className="btn" disabled={!backup.status.data} onClick={bootTest}>Run a boot test</button>
-      <button type="button" className="btn" disabled={!backup.status.data} onClick={() => announce(`to ${pin} ${name}`, startVerb('backup', backup, pin))}>
+      <button type="button" className="btn" disabled={!backup.status.data} onClick={() => announce(`${pin}ning ${name}`, startVerb('backup', backup, pin))}>
         {backup.spec.pinned ? 'Unpin' : 'Pin'}
       </button>
       <DialogButton label="Delete" className="btn btn-danger">

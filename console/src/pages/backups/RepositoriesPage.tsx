@@ -15,7 +15,7 @@ import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { announce, DialogButton } from './parts'
-import { RepairDialog, RepositoryDialog, SyncDialog } from './RepositoryDialogs'
+import { PruneRepositoryDialog, RepairDialog, RepositoryDialog, SyncDialog } from './RepositoryDialogs'
 import { startJob } from './requests'
 
 const COLUMNS: Column<Repository>[] = [
@@ -49,13 +49,14 @@ function LastJob({ name }: { name: string }) {
 
 function Actions({ repository }: { repository: Repository }) {
   const [project, system] = [useProject(), useSystemRole()]
-  const [dialog, setDialog] = useState<'sync' | 'repair' | 'edit'>()
+  const [dialog, setDialog] = useState<'prune' | 'sync' | 'repair' | 'edit'>()
   const { name } = repository.meta
   const job = (label: string, operation: string, noun: string): MenuItem => ({
     label, onSelect: () => announce(`the ${noun} of ${name}`, startJob(project, operation, { repository: name })),
   })
   const items: MenuItem[] = [
-    job('Verify all data', 'verify', 'verification'), job('Prune unused data', 'prune', 'prune'), job('Scan for backups', 'scan', 'scan'),
+    job('Verify all data', 'verify', 'verification'), job('Scan for backups', 'scan', 'scan'),
+    { label: 'Prune unused data …', onSelect: () => setDialog('prune') },
     { label: 'Copy backups to …', onSelect: () => setDialog('sync') },
     { label: 'Repair from a replica …', onSelect: () => setDialog('repair') },
     ...(system ? [{ label: 'Edit …', onSelect: () => setDialog('edit') }] : []),
@@ -64,6 +65,7 @@ function Actions({ repository }: { repository: Repository }) {
     <span className="flex justify-end">
       <Menu label={`More for ${name}`} className="btn btn-quiet btn-icon h-7 w-7" button={<Ellipsis size={14} aria-hidden="true" />} items={items} />
       {system && <RowDelete target={refOf('repository', repository)} />}
+      {dialog === 'prune' && <PruneRepositoryDialog project={project} repository={name} onClose={() => setDialog(undefined)} />}
       {dialog === 'sync' && <SyncDialog project={project} from={name} onClose={() => setDialog(undefined)} />}
       {dialog === 'repair' && <RepairDialog project={project} repository={name} onClose={() => setDialog(undefined)} />}
       {dialog === 'edit' && <RepositoryDialog repository={repository} onClose={() => setDialog(undefined)} />}

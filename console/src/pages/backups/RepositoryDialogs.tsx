@@ -1,4 +1,4 @@
-// The forms that create or edit a repository, copy its backups to another one, and repair them.
+// The forms that create or edit a repository, prune it, copy its backups to another one, and repair them.
 import type { Repository } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { SelectField, TextArea, TextField } from '../../components/Field'
@@ -14,14 +14,14 @@ export function RepositoryDialog({ repository, onClose }: { repository?: Reposit
   const old = repository?.spec.s3
   const { values, set, bind } = useForm({
     name: repository?.meta.name ?? '', kind: old ? 's3' : 'path', path: repository?.spec.path ?? '', url: old?.url ?? '', region: old?.region ?? '', accessKey: old?.access_key_id ?? '', secret: '',
-    ca: old?.ca ?? '', virtualHosted: old?.virtual_hosted ?? false,
+    ca: old?.ca ?? '', virtualHosted: old?.virtual_hosted ?? false, id: '',
   })
   const { name, path, url, region, accessKey } = values
   const isS3 = values.kind === 's3'
   const absent = repository ? null : undefined
   const secret = repository && !values.secret ? undefined : values.secret
   const s3 = { url, region: region || absent, access_key_id: accessKey, secret_access_key: secret, ca: values.ca.trim() || absent, virtual_hosted: values.virtualHosted }
-  const spec = isS3 ? { s3 } : { path }
+  const spec = { ...(isS3 ? { s3 } : { path }), id: values.id.trim() || undefined }
   const moved = repository && 'Change it only after you have moved the data'
   const submit = () => (repository ? patchSpec('repository', repository, spec) : createObject('repository', '', name, spec))
   const command = commandLine(['repository', 'create', name || 'NAME'], isS3 ? [['s3', url], ['region', region], ['access-key-id', accessKey], ['ca', values.ca && 'FILE'], ['virtual-hosted', values.virtualHosted]] : [['path', path]])
@@ -43,7 +43,24 @@ export function RepositoryDialog({ repository, onClose }: { repository?: Reposit
           ) : (
             <TextField label="Path" placeholder="/srv/backups" hint={moved ?? 'Every node must mount the same directory here'} {...bind('path', problem, 'spec.path')} />
           )}
+          {repository && <TextField label="Storage ID" placeholder={repository.status.check?.id ?? undefined} hint="Set it only to accept other storage, or storage that has lost its ID" {...bind('id', problem, 'spec.id')} />}
           {!repository && <CommandLine text={command} />}
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+export function PruneRepositoryDialog({ project, repository, onClose }: { project: string; repository: string; onClose: () => void }) {
+  const { values, set } = useForm({ allowEmpty: false })
+  const submit = () => startJob(project, 'prune', { repository, allow_empty: values.allowEmpty })
+  return (
+    <FormDialog title={`Prune ${repository}`} submit="Prune" onSubmit={submit} onClose={onClose}>
+      {() => (
+        <>
+          <p>This frees the space of the data that no backup of this project needs.</p>
+          <Check label="Go on if it lists no backups, because release 0.2.0 deleted the last one" checked={values.allowEmpty} onChange={(allowEmpty) => set({ allowEmpty })} />
+          <CommandLine text={commandLine(['backup', 'prune'], [['repository', repository], ['allow-empty', values.allowEmpty]])} />
         </>
       )}
     </FormDialog>
