@@ -9,7 +9,7 @@
 //! recall creates the volume again, as a restore from the archive. A qcow2 volume is usable at
 //! once.
 
-use novacron_model::backup::restore::{LOST, RestoreMode, VolumeRestore};
+use novacron_model::backup::restore::{LOST, RestoreMode, RestoreProgress, VolumeRestore};
 use novacron_model::compute::driver::Capability;
 use novacron_model::storage::archive::{
     ARCHIVE, ArchivePhase, ArchiveProgress, ArchiveRequest, ArchiveStep, DISK, PROGRESS,
@@ -192,6 +192,25 @@ impl<'a> Subject<'a> {
         Ok(())
     }
 
+    /// Makes the node try again at once, so that a new task reports the result of that attempt.
+    fn clear_recall_error(&self, txn: &mut Txn) -> Result<()> {
+        let status = &self.volume.status;
+        if let Some(data) = status.data.as_ref().filter(|data| data.error.is_some()) {
+            if data.ready.is_some() {
+                // The error is not the recall's.
+                return Ok(());
+            }
+            let section = key::section(&self.key, "data");
+            require_unchanged_record(txn, self.state, &section);
+            txn.deletes.push(Key::from(section));
+        }
+        if let Some(progress) = status.restored.clone().filter(|old| old.error.is_some()) {
+            let progress = RestoreProgress { error: None, ..progress };
+            object::put_section(txn, self.state, &self.key, "restored", &progress, Vec::new())?;
+        }
+        Ok(())
+    }
+
     /// Ends the volume's claim on its archive, and leaves the repository as it is.
     fn forget(&self, txn: &mut Txn) {
         let section = key::section(&self.key, ARCHIVE);
@@ -272,6 +291,9 @@ pub fn recall(
         {
             subject.reset_recall(&mut txn)?;
             subject.recall(&mut txn, archive, salvage)?;
+        }
+        (ArchivePhase::Recalling, _) if recall_error(volume).is_some() => {
+            subject.clear_recall_error(&mut txn)?;
         }
         (ArchivePhase::Archived, _) => {
             let message = format!("the node of volume \"{name}\" has not finished archiving it");
@@ -395,20 +417,27 @@ fn has_lost_data(state: &Snapshot, volume_key: &str, volume: &Object<Volume>) ->
         && revision(LOST) > revision(ARCHIVE)
 }
 
+/// Why the latest attempt at a recall failed.
+fn recall_error(volume: &Object<Volume>) -> Option<&Error> {
+    let status = &volume.status;
+    let restore = status.restoring.as_ref();
+    let progress = restore.and_then(|restore| status.restore_progress(restore.request));
+    let error = progress.and_then(|progress| progress.error.as_ref());
+    error.or_else(|| status.data.as_ref()?.error.as_ref())
+}
+
 /// Evaluates the task of an archive or a recall.
 pub(crate) fn evaluate_task(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
     let status = &volume.status;
     let phase = status.archive.as_ref().map(|archive| archive.phase);
     if task.spec.action == Action::Recall {
-        let progress = status.restoring.as_ref().and_then(|it| status.restore_progress(it.request));
-        let error = progress.and_then(|progress| progress.error.clone());
-        return match error.or_else(|| status.data.as_ref()?.error.clone()) {
+        return match recall_error(volume) {
             _ if phase != Some(ArchivePhase::Recalling) => Verdict::Done,
             Some(error) => {
                 let message =
                     format!("volume \"{}\" cannot be recalled: {}", volume.name(), error.message);
-                let hint = "check the archive with `novacron backup verify`; if it is damaged and \
-                            has no replica, recall the rest with --skip-damaged";
+                let hint = "the recall is retried automatically; if `novacron backup verify` finds \
+                            damage and there is no replica, recall the rest with --skip-damaged";
                 Verdict::Failed(Error::new(error.code, message).hint(hint))
             }
             None => Verdict::Wait,

@@ -72,6 +72,30 @@ fn starting_its_vm_recalls_an_archived_volume() {
 }
 
 #[test]
+fn a_repeated_recall_does_not_report_the_error_of_an_earlier_attempt() {
+    let error = Error::unavailable("not mounted");
+    for section in ["data", "restored"] {
+        let mut world = Site::new(&["web"]).world;
+        let archive = start(&mut world).unwrap();
+        report(&mut world, archive, "stored", None);
+        report(&mut world, archive, "released", None);
+        let failure = match section {
+            "data" => json!({"observed_generation": 1, "used": 0, "error": error}),
+            _ => json!({"request": archive, "phase": "writing", "error": error}),
+        };
+        for _attempt in 0..2 {
+            let (volume, body) = (world.get::<Volume>(VOLUME), RecallRequest::default());
+            let task = world.submit(|request| archive::recall(request, &volume, body)).unwrap();
+            world.run_control_loop();
+            assert_eq!(world.outcome(task), "running", "{section}");
+            world.report(&world.key::<Volume>(VOLUME), section, &failure);
+            world.run_control_loop();
+            assert!(world.outcome(task).contains("not mounted"), "{section}");
+        }
+    }
+}
+
+#[test]
 fn a_start_before_the_commit_point_keeps_the_data_in_the_pool() {
     let mut world = Site::new(&["web"]).world;
     let task = start(&mut world).unwrap();
