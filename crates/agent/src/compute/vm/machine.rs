@@ -65,8 +65,11 @@ fn readiness(
     if status.is_being_searched() {
         return Disks::Waiting(format!("looking for volume \"{name}\" after a state restore"));
     }
-    if status.blocking_archive().is_some() {
-        return Disks::Waiting(format!("volume \"{name}\" must be recalled from the archive"));
+    if let Some(archive) = status.blocking_archive() {
+        let reason = format!("volume \"{name}\" must be recalled from the archive");
+        // Attaching it to another VM has started the recall.
+        let is_own = archive.vm_uid == Some(vm.meta.uid);
+        return if is_own { Disks::Archived(reason) } else { Disks::Waiting(reason) };
     }
     let Some(data) = &status.data else {
         let missing = replicate::missing_base(node, state, key, &volume.spec).ok().flatten();

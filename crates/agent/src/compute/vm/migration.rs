@@ -290,7 +290,7 @@ fn cap_wait(decision: Decision, limit: Duration) -> Decision {
 fn start_incoming(view: &View<'_>, reporter: &Reporter<'_>) -> Decision {
     match view.disks() {
         Disks::Ready => unchanged(view, Step::Do(Effect::StartIncoming)),
-        Disks::Waiting(_) => unchanged(view, Step::Wait(None)),
+        Disks::Waiting(_) | Disks::Archived(_) => unchanged(view, Step::Wait(None)),
         Disks::Failed(reason) => reporter.report_failure(Error::unavailable(reason.clone())),
     }
 }

@@ -79,7 +79,8 @@ fn unexpected_exit(view: &View<'_>) -> (ExitCause, Option<String>) {
 fn stay_stopped(view: &View<'_>, mut runtime: Runtime) -> Decision {
     let never_reconciled = runtime.observed_generation == 0;
     let now = view.now;
-    match view.disks() {
+    let mut states = view.unready.iter().map(|unready| &unready.state);
+    match states.find(|state| !matches!(state, Disks::Archived(_))).unwrap_or(&Disks::Ready) {
         Disks::Waiting(reason) if never_reconciled => {
             enter(&mut runtime, VmState::Creating, Some(reason.clone()), now);
             return Decision { runtime, then: Step::Wait(None) };
@@ -161,7 +162,7 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
         return Decision { runtime, then: Step::Wait(None) };
     }
     match view.disks() {
-        Disks::Waiting(reason) => {
+        Disks::Waiting(reason) | Disks::Archived(reason) => {
             enter(&mut runtime, VmState::Creating, Some(reason.clone()), now);
             Decision { runtime, then: Step::Wait(None) }
         }

@@ -199,6 +199,14 @@ fn new_vm_starts_once_its_disks_are_ready() {
 }
 
 #[test]
+fn an_archived_disk_holds_up_only_a_vm_that_is_to_run() {
+    let mut fixture = Fixture { unready: unready(Disks::Archived("archived".into())), ..new() };
+    assert_eq!((fixture.state(), fixture.step()), (VmState::Creating, Step::Wait(None)));
+    fixture.vm.spec.run = Run::Stopped;
+    assert_eq!(fixture.state(), VmState::Stopped);
+}
+
+#[test]
 fn a_disk_that_failed_fails_the_vm_and_its_task() {
     let fixture = Fixture { unready: unready(Disks::Failed("volume \"x\": full".into())), ..new() };
     let Decision { runtime, then } = fixture.decide();

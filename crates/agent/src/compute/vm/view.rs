@@ -107,6 +107,8 @@ pub enum Disks {
     Ready,
     /// The reason for the wait, as a sentence.
     Waiting(String),
+    /// A wait that ends only after the VM is asked to run.
+    Archived(String),
     Failed(String),
 }
 

@@ -50,7 +50,7 @@ pub(super) fn target(view: &View<'_>, reporter: &Reporter<'_>) -> Decision {
         MigrationStep::Undo | MigrationStep::Release => reporter.report_state(SideState::Back),
         _ => match view.disks() {
             Disks::Ready => reporter.report_state(SideState::Ready),
-            Disks::Waiting(_) => unchanged(view, Step::Wait(None)),
+            Disks::Waiting(_) | Disks::Archived(_) => unchanged(view, Step::Wait(None)),
             Disks::Failed(reason) => reporter.report_failure(Error::unavailable(reason.clone())),
         },
     }
