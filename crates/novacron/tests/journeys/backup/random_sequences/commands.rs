@@ -297,14 +297,19 @@ impl<'a> Chooser<'a> {
     /// A DR plan must take the backup that was really made last.
     fn fail_over(&self, site: &mut Site) -> Result<Effects, String> {
         let Some(chosen) = self.pick_backup() else { return Ok(Effects::default()) };
-        let vm = text(&chosen["spec"]["vm"]);
+        let vm_uid = &self.model.backups[stored_id(chosen)].vm;
+        let is_own = |backup: &Value| backup["status"]["data"]["vm_uid"] == *vm_uid;
+        // A plan knows a VM that is gone by the name in its latest backup.
+        let number = |backup: &Value| Some(self.model.backups.get(stored_id(backup))?.number);
+        let own = self.view.backups.iter().filter(|each| is_own(each));
+        let vm = text(&own.max_by_key(|each| number(each)).unwrap_or(chosen)["spec"]["vm"]);
         site.run(&format!("dr create plan --repository vault --vm {vm} --boot-timeout 1s"))?;
         let point = || site.call("GET", "dr-plans/plan")["status"]["readiness"]["vms"][0].clone();
         eventually("the plan's readiness", || point().is_object());
         let taken = text(&point()["backup"]).to_owned();
         let backups = site.view().backups;
-        let candidates =
-            backups.iter().filter(|each| each["spec"]["vm"] == vm && state(each) == "ready");
+        let ready = backups.iter().filter(|each| state(each) == "ready");
+        let candidates = ready.filter(|each| each["spec"]["vm"] == vm || is_own(each));
         let known =
             candidates.map(|backup| Some((self.model.backups.get(stored_id(backup))?, backup)));
         let known: Vec<_> = known.collect::<Option<_>>().unwrap_or_default();

@@ -179,12 +179,10 @@ impl Site {
 
     fn settle(&self) -> Result<(), String> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
-        // A recall that an attachment has started has no task.
+        // A recall has no task if an attachment has started it, or if an attempt has failed.
         let is_recalled = |volume: &Value| {
             let status = &volume["status"];
-            status["archive"]["phase"] == "recalling"
-                && view::state(volume) != "failed"
-                && status["restored"]["error"].is_null()
+            status["archive"]["phase"] == "recalling" && status["search_result"]["error"].is_null()
         };
         let recall = || self.list("volumes").into_iter().find(is_recalled);
         while let Some(work) = self.running_tasks().pop().or_else(recall) {
