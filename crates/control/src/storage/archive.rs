@@ -15,7 +15,7 @@ use novacron_model::storage::archive::{
     ARCHIVE, ArchivePhase, ArchiveProgress, ArchiveRequest, ArchiveStep, DISK, PROGRESS,
     RecallRequest, VolumeArchive,
 };
-use novacron_model::storage::volume::{DiskFormat, Location, VolumeState};
+use novacron_model::storage::volume::{DiskFormat, Location, VolumeData, VolumeState};
 use novacron_model::task::Action;
 use novacron_model::{
     BackupKey, Error, Name, Node, Object, Pool, Result, Task, Time, Vm, Volume, key,
@@ -195,14 +195,18 @@ impl<'a> Subject<'a> {
     /// Makes the node try again at once, so that a new task reports the result of that attempt.
     fn clear_recall_error(&self, txn: &mut Txn) -> Result<()> {
         let status = &self.volume.status;
-        if let Some(data) = status.data.as_ref().filter(|data| data.error.is_some()) {
-            if data.ready.is_some() {
-                // The error is not the recall's.
-                return Ok(());
+        for section in ["data", "restored"] {
+            require_unchanged_record(txn, self.state, &key::section(&self.key, section));
+        }
+        if let Some(VolumeData { error: Some(error), ready, .. }) = &status.data {
+            // A guest may have written to a volume that was ready, so it is not created again.
+            if ready.is_some() {
+                let message = format!("volume \"{}\" has failed: {error}", self.volume.name());
+                return Err(
+                    Error::conflict(message).hint("the recall continues once that is fixed")
+                );
             }
-            let section = key::section(&self.key, "data");
-            require_unchanged_record(txn, self.state, &section);
-            txn.deletes.push(Key::from(section));
+            txn.deletes.push(Key::from(key::section(&self.key, "data")));
         }
         if let Some(progress) = status.restored.clone().filter(|old| old.error.is_some()) {
             let progress = RestoreProgress { error: None, ..progress };

@@ -96,6 +96,32 @@ fn a_repeated_recall_does_not_report_the_error_of_an_earlier_attempt() {
 }
 
 #[test]
+fn a_repeated_recall_keeps_what_the_node_has_completed() {
+    let mut world = Site::new(&["web"]).world;
+    let archive = start(&mut world).unwrap();
+    report(&mut world, archive, "stored", None);
+    report(&mut world, archive, "released", None);
+    let (volume_key, error) = (world.key::<Volume>(VOLUME), Error::unavailable("not mounted"));
+    let recall = |world: &mut World| {
+        let volume = world.get::<Volume>(VOLUME);
+        world.admit(|request| archive::recall(request, &volume, RecallRequest::default()))
+    };
+    let first = recall(&mut world).unwrap();
+    world.commit(&first.txn).unwrap();
+    let progress = json!({"request": archive, "phase": "writing", "error": error});
+    world.report(&volume_key, "restored", &progress);
+
+    let mut failed = world.fork();
+    let data = json!({"observed_generation": 1, "used": 0, "ready": world.now, "error": error});
+    failed.report(&volume_key, "data", &data);
+    assert!(error_text(recall(&mut failed).map(drop)).contains("has failed: not mounted"));
+
+    let second = recall(&mut world).unwrap();
+    world.report(&volume_key, "restored", &json!({"request": archive, "phase": "done"}));
+    assert!(world.commit(&second.txn).is_err());
+}
+
+#[test]
 fn a_start_before_the_commit_point_keeps_the_data_in_the_pool() {
     let mut world = Site::new(&["web"]).world;
     let task = start(&mut world).unwrap();
