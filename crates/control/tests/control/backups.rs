@@ -218,5 +218,9 @@ fn a_backup_is_attached_to_a_restored_copy_of_its_vm_but_not_to_a_namesake() {
 
     restore_one(&mut site.world, json!({})).unwrap();
     site.world.run();
-    attach_one(&mut site.world, json!({})).unwrap();
+    attach_one(&mut site.world.fork(), json!({})).unwrap();
+
+    let body = serde_json::from_value(json!({"name": "clone", "run": "stopped"})).unwrap();
+    site.world.vm_action("web", |request, copy| vm::clone(request, copy, &body)).unwrap();
+    assert!(site.world.get::<Vm>("clone").meta.annotations.is_empty());
 }

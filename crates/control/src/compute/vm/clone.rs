@@ -15,6 +15,7 @@ use novacron_store::{Txn, object};
 use super::create::attach_all;
 use super::{copy_identity, disks, hardware, is_stopped};
 use crate::admission::{Admitted, ProjectRef, Request, check_not_deleting, require_unchanged};
+use crate::backup::restore::RESTORED_FROM;
 use crate::storage::{volume, volume_copy};
 use crate::task;
 
@@ -34,8 +35,9 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     let mut labels = vm.meta.labels.clone();
     let selected =
         copy_identity::choose_labels(request.state, &project, &mut labels, body.no_labels);
-    let draft =
-        DraftMeta { name: body.name.to_string(), labels, annotations: vm.meta.annotations.clone() };
+    let mut annotations = vm.meta.annotations.clone();
+    annotations.remove(RESTORED_FROM);
+    let draft = DraftMeta { name: body.name.to_string(), labels, annotations };
     let meta = request.new_meta::<Vm>(&mut txn, draft).map_err(|error| error.at("name"))?;
     let temporary = match &body.snapshot {
         None if !is_stopped(vm) && !vm.spec.disks.is_empty() => {
