@@ -59,7 +59,8 @@ export function PruneRepositoryDialog({ project, repository, onClose }: { projec
       {() => (
         <>
           <p>This frees the space of the data that no backup of this project needs.</p>
-          <Check label="Go on if it lists no backups, because release 0.2.0 deleted the last one" checked={values.allowEmpty} onChange={(allowEmpty) => set({ allowEmpty })} />
+          <Check label="Prune even if the repository lists no backups" checked={values.allowEmpty} onChange={(allowEmpty) => set({ allowEmpty })} />
+          {values.allowEmpty && <p className="text-bad">Use this only if release 0.2.0 deleted the last backup. Otherwise it can delete data that is still needed.</p>}
           <CommandLine text={commandLine(['backup', 'prune'], [['repository', repository], ['allow-empty', values.allowEmpty]])} />
         </>
       )}

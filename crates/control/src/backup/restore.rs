@@ -114,8 +114,8 @@ fn target_vm(
     let name = named.unwrap_or(&backup.spec.vm);
     let found = object::expect::<Vm>(state, Some(project.uid), name.as_str())?;
     let source = complete_data(backup)?.vm_uid;
-    let is_copy = found.meta.annotations.get(RESTORED_FROM) == Some(&source.to_string());
-    if named.is_some() || found.meta.uid == source || is_copy {
+    let is_restored_copy = found.meta.annotations.get(RESTORED_FROM) == Some(&source.to_string());
+    if named.is_some() || found.meta.uid == source || is_restored_copy {
         return Ok(found);
     }
     let all = object::list::<Vm>(state, Some(project.uid));

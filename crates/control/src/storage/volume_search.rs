@@ -117,7 +117,7 @@ pub(super) fn plan(
     Ok(Plan::commit(txn))
 }
 
-/// Returns whether the volume had a move.
+/// Cancels the volume's move, and returns whether it had one.
 fn cancel_move(
     state: &Snapshot,
     txn: &mut Txn,

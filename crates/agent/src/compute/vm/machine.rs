@@ -67,7 +67,7 @@ fn readiness(
     }
     if let Some(archive) = status.blocking_archive() {
         let reason = format!("volume \"{name}\" must be recalled from the archive");
-        // Attaching it to another VM has started the recall.
+        // If it was archived from another VM, attaching it to this one has started the recall.
         let is_own = archive.vm_uid == Some(vm.meta.uid);
         return if is_own { Disks::Archived(reason) } else { Disks::Waiting(reason) };
     }

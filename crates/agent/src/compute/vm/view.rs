@@ -107,7 +107,7 @@ pub enum Disks {
     Ready,
     /// The reason for the wait, as a sentence.
     Waiting(String),
-    /// A wait that ends only after the VM is asked to run.
+    /// The volume is archived, and is recalled when the VM starts. Holds the reason for the wait.
     Archived(String),
     Failed(String),
 }

@@ -48,7 +48,7 @@ pub enum Fault {
     SaveState,
     /// The mount point of the second pool is empty.
     UnmountPool,
-    /// Likewise, and the daemon starts like that.
+    /// The daemon restarts while the second pool is unmounted.
     StartWithoutPool,
     UnmountRepository,
     /// The repository lists no backups.
