@@ -182,7 +182,10 @@ impl Site {
         // A recall has no task if an attachment has started it, or if an attempt has failed.
         let is_recalled = |volume: &Value| {
             let status = &volume["status"];
-            status["archive"]["phase"] == "recalling" && status["search_result"]["error"].is_null()
+            // An old state may list the recall of a volume that was deleted, with its archive.
+            status["archive"]["phase"] == "recalling"
+                && status["search_result"]["error"].is_null()
+                && self.read_archive(volume).is_ok()
         };
         let recall = || self.list("volumes").into_iter().find(is_recalled);
         while let Some(work) = self.running_tasks().pop().or_else(recall) {
@@ -275,8 +278,7 @@ impl Site {
 
     pub fn read_volume(&self, volume: &Value) -> Result<Content, String> {
         if view::state(volume) == "archived" {
-            let id = view::text(&volume["status"]["archive"]["id"]);
-            return self.read_backup(&self.open_repository()?, id, "archive");
+            return self.read_archive(volume);
         }
         let path = format!("volumes/{}/export?format=raw", view::name(volume));
         let body = self.response_body("GET", &path);
@@ -284,6 +286,11 @@ impl Site {
             Ok(error) => Err(error.to_string()),
             Err(_) => content_of(&body),
         }
+    }
+
+    fn read_archive(&self, volume: &Value) -> Result<Content, String> {
+        let id = view::text(&volume["status"]["archive"]["id"]);
+        self.read_backup(&self.open_repository()?, id, "archive")
     }
 
     /// The files of the volumes in both pools.
