@@ -27,6 +27,14 @@ impl Trace {
     }
 }
 
+/// What the node's pools have of the volume.
+struct Survey {
+    /// The first is that of the volume's own pool.
+    traces: Vec<Trace>,
+    /// A pool of this node that could not be searched, and why.
+    unavailable: Option<(String, Error)>,
+}
+
 /// Searches and reports the result. After an error, the caller must try again.
 pub(super) async fn run(
     node: &Node,
@@ -34,8 +42,9 @@ pub(super) async fn run(
     key: &Key,
     volume: &Object<Volume>,
 ) -> Result<()> {
-    let traces = survey(node, state, volume).await;
-    let outcome = traces.as_ref().map_err(Clone::clone).and_then(|traces| choose(volume, traces));
+    let survey = survey(node, state, volume).await;
+    let outcome = survey.as_ref().map_err(Clone::clone).and_then(|survey| choose(volume, survey));
+    let traces = survey.map(|survey| survey.traces);
     let result = SearchResult { found: outcome.clone().ok().flatten(), error: outcome.err() };
     if let Some(found) = &result.found {
         end_mirror(node, volume, &found.pool).await?;
@@ -80,19 +89,24 @@ async fn complete_incoming(
 }
 
 /// Fails only for the pool that the state names, because a node need not have the others.
-async fn survey(node: &Node, state: &Snapshot, volume: &Object<Volume>) -> Result<Vec<Trace>> {
+async fn survey(node: &Node, state: &Snapshot, volume: &Object<Volume>) -> Result<Survey> {
     let own = trace(node, state, volume, volume.spec.pool.clone()).await?;
     // Data that leaves a pool is deleted or recorded, unless an older version was moving it.
     if own.format.is_some() && own.record.is_none() && volume.status.moving.is_none() {
-        return Ok(vec![own]);
+        return Ok(Survey { traces: vec![own], unavailable: None });
     }
-    let mut traces = vec![own];
-    for pool in object::list::<PoolKind>(state, None) {
-        if pool.name() != volume.spec.pool.as_str() {
-            traces.extend(trace(node, state, volume, Name::new(pool.name())?).await.ok());
+    let mut survey = Survey { traces: vec![own], unavailable: None };
+    let pools = object::list::<PoolKind>(state, None);
+    for pool in pools.iter().filter(|pool| pool.name() != volume.spec.pool.as_str()) {
+        match trace(node, state, volume, Name::new(pool.name())?).await {
+            Ok(trace) => survey.traces.push(trace),
+            Err(error) if pool.status.was_opened_on(node.name()) => {
+                survey.unavailable = Some((pool.name().to_owned(), error));
+            }
+            Err(_never_here) => {}
         }
     }
-    Ok(traces)
+    Ok(survey)
 }
 
 async fn trace(
@@ -114,14 +128,14 @@ async fn trace(
 }
 
 /// `None` if the volume has no data in a pool, and its object says so too.
-fn choose(volume: &Object<Volume>, traces: &[Trace]) -> Result<Option<FoundVolume>> {
+fn choose(volume: &Object<Volume>, survey: &Survey) -> Result<Option<FoundVolume>> {
+    let traces = &survey.traces;
     let is_copied = traces.iter().any(|trace| trace.content() == Some(&Content::Obsolete));
     let is_current = |trace: &&Trace| match trace.content() {
         Some(Content::Obsolete) => false,
         Some(Content::Incoming) => is_copied && trace.format.is_some(),
         _ => trace.format.is_some(),
     };
-    // The first trace is that of the volume's own pool.
     match traces.iter().filter(is_current).collect::<Vec<&Trace>>()[..] {
         [only] => return Ok(Some(in_pool(volume, only))),
         [first, ..] if first.pool == volume.spec.pool => return Ok(Some(in_pool(volume, first))),
@@ -134,6 +148,11 @@ fn choose(volume: &Object<Volume>, traces: &[Trace]) -> Result<Option<FoundVolum
     }
     if let Some(found) = traces.iter().find_map(|trace| in_archive(volume, trace)) {
         return Ok(Some(found));
+    }
+    // Even a volume without data in the state may have been filled and moved since.
+    if let Some((pool, error)) = &survey.unavailable {
+        let message = format!("its data may be in pool \"{pool}\", which has failed: {error}");
+        return Err(Error::unavailable(message).hint("mount the pool; the search is repeated"));
     }
     let status = &volume.status;
     let has_data = status.data.as_ref().is_some_and(|data| data.ready.is_some());

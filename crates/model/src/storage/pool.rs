@@ -161,6 +161,11 @@ impl PoolStatus {
         })
     }
 
+    /// Whether a node has ever had the pool. Its report keeps the path when the pool fails.
+    pub fn was_opened_on(&self, node: &str) -> bool {
+        self.on(node).is_some_and(|usage| !usage.path.is_empty())
+    }
+
     /// The usage reported by a node.
     pub fn on(&self, node: &str) -> Option<&PoolUsage> {
         self.nodes.iter().find(|entry| entry.node.as_str() == node).map(|entry| &entry.usage)

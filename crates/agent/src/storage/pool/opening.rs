@@ -21,8 +21,7 @@ pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn
         let owner = Key::from(key::object::<PoolKind>(None, name));
         *secret = Secret::Plain(node.config.secrets.open(&owner, secret).await?);
     }
-    // A report keeps its path when the pool fails.
-    let was_opened = pool.status.on(node.name()).is_some_and(|usage| !usage.path.is_empty());
+    let was_opened = pool.status.was_opened_on(node.name());
     let pools = object::list::<PoolKind>(&node.store.snapshot(), None);
     let all_pools: &Vec<_> = &pools.iter().map(|pool| pool.meta.uid).collect();
     let opening = Opening { name, uid, spec: &spec, node: node.name(), was_opened, all_pools };

@@ -48,6 +48,33 @@ fn a_local_pool_is_not_created_again_on_its_bare_mount_point() {
 }
 
 #[test]
+fn a_restored_state_waits_for_the_pool_that_may_have_an_archived_volume() {
+    let (mut daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    daemon.run(&["pool", "create", "cold", "--path", &path("cold")]);
+    daemon.until(&["pool", "show", "cold"], "a ready pool", has_state("ready"));
+    daemon.run(&["repository", "create", "vault", "--path", &path("vault")]);
+    daemon.run(&["backup", "key", "create", "default"]);
+    daemon.run(&["volume", "create", "data", "--size", "1MiB"]);
+    daemon.run(&["volume", "archive", "data"]);
+    daemon.run(&["state", "backup", &path("state")]);
+    daemon.run(&["volume", "recall", "data"]);
+    let show = ["volume", "show", "data"];
+    daemon.until(&show, "a deleted archive", |volume| volume["status"]["archive"].is_null());
+    daemon.run(&["volume", "move", "data", "--pool", "cold"]);
+    daemon.stop();
+
+    fs::rename(path("cold"), path("disk")).unwrap();
+    daemon.run(&["state", "restore", &path("state"), "--replace"]);
+    daemon.up();
+    let volume = daemon.until(&show, "a failed search", has_state("failed"));
+    assert!(volume["status"]["reason"].as_str().unwrap().contains("pool \"cold\""), "{volume}");
+    fs::rename(path("disk"), path("cold")).unwrap();
+    let volume = daemon.until(&show, "a found volume", has_state("ready"));
+    assert_eq!(volume["spec"]["pool"], "cold");
+}
+
+#[test]
 fn a_repository_that_has_vanished_fails_its_periodic_check() {
     const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
     let dir = tempfile::tempdir().unwrap();
