@@ -1,6 +1,7 @@
 //! The archive tier: volumes leave their pool, and return when they are used.
 
 use std::fs;
+use std::path::Path;
 
 use crate::backup::fixture::{ShadowDisk, assert_same, create_repository, volume_content};
 use crate::support::daemon::{Daemon, eventually, list_dir};
@@ -9,6 +10,13 @@ const SHOW: [&str; 3] = ["volume", "show", "data"];
 
 fn pool_files(daemon: &Daemon) -> Vec<String> {
     list_dir(&daemon.data().join("pools/default/volumes"))
+}
+
+/// A kill during a write may leave a temporary file beside them, until a later prune.
+fn count_archives(vault: &Path) -> usize {
+    let namespaces = vault.join("namespaces");
+    let files = list_dir(&namespaces.join(&list_dir(&namespaces)[0]).join("backups"));
+    files.iter().filter(|name| !name.contains('.')).count()
 }
 
 fn wait_until(daemon: &Daemon, step: &str) {
@@ -79,8 +87,8 @@ fn a_detached_volume_survives_kills_and_a_lost_repository() {
         daemon.until(&SHOW, "recalled", |volume| volume["status"]["archive"].is_null());
         assert!(daemon.json(&SHOW)["status"]["data"]["used"].as_u64() > Some(1 << 20));
         daemon.run(&["volume", "archive", "data"]);
+        assert_eq!(count_archives(&vault), 1);
         daemon.run(&["volume", "delete", "data", "--yes"]);
     }
-    let namespace = vault.join("namespaces").join(&list_dir(&vault.join("namespaces"))[0]);
-    eventually("no archive is left", || list_dir(&namespace.join("backups")) == [".listed"]);
+    eventually("no archive is left", || count_archives(&vault) == 0);
 }
