@@ -1,6 +1,6 @@
 // Load balancers: the form, target health and the deny list.
 import { after, afterEach, before, test } from 'node:test'
-import { TestServer } from '../support/server.mjs'
+import { saveScreenshot, TestServer } from '../support/server.mjs'
 
 let server
 let page
@@ -30,6 +30,24 @@ test('the page follows the health of a target, and shows the live traffic', asyn
   await page.getByText('0 open connections').waitFor()
   await server.cli('stop', 'web')
   await target.getByText('the VM is stopped').waitFor()
+})
+
+test('TLS to targets needs a name to verify, which is reported at its field', async () => {
+  server.expectedErrors = [/422/]
+  const form = await server.newPage()
+  await form.goto(`${server.base}/p/default/load-balancers`)
+  await form.getByRole('button', { name: 'Create a load balancer' }).first().click()
+  const dialog = form.getByRole('dialog')
+  await dialog.getByLabel('Name', { exact: true }).fill('secure')
+  await dialog.getByLabel('Listen port').fill('8081')
+  await dialog.getByLabel('Target labels').fill('tier=secure')
+  await dialog.getByLabel('TLS to targets').selectOption('verify')
+  await dialog.getByRole('button', { name: 'Create', exact: true }).click()
+  await dialog.getByText(/needs their server name/i).first().waitFor()
+  await dialog.getByLabel('Server name').fill('shop.test')
+  await saveScreenshot(form, 'load-balancer-form')
+  await dialog.getByRole('button', { name: 'Create', exact: true }).click()
+  await form.getByRole('link', { name: 'secure' }).waitFor()
 })
 
 test('a source is blocked and unblocked, and an invalid one is reported at its field', async () => {

@@ -15,6 +15,17 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// Reads a text file, which may be compressed with gzip.
 pub fn read_text(path: &Path) -> Result<String> {
+    decode_text(path, &read_bytes(path)?)
+}
+
+/// Decodes the content of the file at `path`.
+pub fn decode_text(path: &Path, bytes: &[u8]) -> Result<String> {
+    novacron_model::text::decode(bytes)
+        .map_err(|error| Failure::usage(format!("{} {error}", display_name(path))))
+}
+
+/// Reads a file, which may be compressed with gzip.
+pub fn read_bytes(path: &Path) -> Result<Vec<u8>> {
     let name = display_name(path);
     let unreadable = |error: io::Error| Failure::usage(format!("{name} cannot be read: {error}"));
     let mut bytes = if is_stdin(path) {
@@ -27,7 +38,7 @@ pub fn read_text(path: &Path) -> Result<String> {
     if bytes.starts_with(&[0x1f, 0x8b]) {
         bytes = read_bounded(MultiGzDecoder::new(bytes.as_slice())).map_err(unreadable)?;
     }
-    novacron_model::text::decode(&bytes).map_err(|error| Failure::usage(format!("{name} {error}")))
+    Ok(bytes)
 }
 
 fn read_bounded(reader: impl Read) -> io::Result<Vec<u8>> {

@@ -1,5 +1,6 @@
 //! Networks that NICs plug into.
 
+pub(crate) mod address;
 pub mod address_pool;
 pub mod addressing;
 pub mod balancer;

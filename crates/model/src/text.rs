@@ -73,6 +73,12 @@ pub fn excerpt(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(64).collect()
 }
 
+/// Repairs PEM that was concatenated from files with a byte order mark or without a final newline.
+/// A parser would skip every block whose first line has other text.
+pub fn separate_pem_blocks(pem: &str) -> String {
+    pem.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

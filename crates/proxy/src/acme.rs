@@ -3,22 +3,28 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use http::header::RETRY_AFTER;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Limited};
 use instant_acme::{
     Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, HttpClient,
-    Identifier, NewAccount, NewOrder, OrderStatus, RetryPolicy,
+    Identifier, Key, NewOrder, OrderStatus, RetryPolicy,
 };
 use reqwest::redirect::Policy;
+use rustls::pki_types::PrivatePkcs8KeyDer;
 
 use crate::config::Certificate;
 
 const RESPONSE_MAX: usize = 1 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_TIMEOUT: Duration = Duration::from_mins(1);
+/// The longest period of Let's Encrypt's rate limits.
+const RETRY_AFTER_MAX: Duration = Duration::from_hours(7 * 24);
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -30,47 +36,75 @@ pub struct Directory {
     pub ca_file: Option<PathBuf>,
 }
 
+/// Identifies an account. Both forms include its private key.
+#[derive(Clone)]
+pub enum AccountSecret {
+    /// From [`generate_key`]. The server creates its account when it first sees the key.
+    Key(String),
+    /// An account at one directory, as JSON.
+    Credentials(String),
+}
+
+impl AccountSecret {
+    /// Returns `None` unless the credentials are for `directory`.
+    pub fn from_credentials(credentials: &str, directory: &Directory) -> Option<Self> {
+        let parsed: serde_json::Value = serde_json::from_str(credentials).ok()?;
+        (parsed["directory"] == directory.url).then(|| Self::Credentials(credentials.to_owned()))
+    }
+}
+
+/// A new account key, as PKCS #8 in base64.
+pub fn generate_key() -> Result<String, Error> {
+    Ok(BASE64_STANDARD.encode(Key::generate_pkcs8()?.1.secret_pkcs8_der()))
+}
+
+/// A failed step of an order.
+#[derive(Debug)]
+pub struct OrderError {
+    pub message: String,
+    /// How long the server has asked to wait before the next attempt.
+    pub retry_after: Option<Duration>,
+}
+
 /// An order whose challenges the proxy must serve before [`Order::finish`].
 pub struct Order {
     inner: instant_acme::Order,
-    /// The account's credentials, for the next order. They include its private key.
-    pub account: String,
+    client: Client,
+    /// The account, for [`AccountSecret::from_credentials`].
+    pub credentials: String,
     /// For [`crate::Config::challenges`].
     pub challenges: BTreeMap<String, String>,
 }
 
 impl Order {
-    /// Starts an order. Creates an account unless `account` is one of this directory.
+    /// Starts an order. `email` becomes the contact of the account.
     pub async fn start(
         directory: &Directory,
-        account: Option<String>,
+        account: AccountSecret,
         email: Option<&str>,
         domains: &[String],
-    ) -> Result<Self, Error> {
-        let builder = Account::builder_with_http(Box::new(Client::new(directory)?));
-        let is_own = |account: &String| {
-            let parsed = serde_json::from_str::<serde_json::Value>(account);
-            parsed.is_ok_and(|parsed| parsed["directory"] == directory.url)
+    ) -> Result<Self, OrderError> {
+        let client = Client::new(directory)
+            .map_err(|error| OrderError { message: error.to_string(), retry_after: None })?;
+        let start = async {
+            let (account, credentials) = open_account(&client, directory, account).await?;
+            if let Some(email) = email {
+                account.update_contacts(&[&format!("mailto:{email}")]).await?;
+            }
+            let identifiers: Vec<_> = domains.iter().cloned().map(Identifier::Dns).collect();
+            let mut inner = account.new_order(&NewOrder::new(&identifiers)).await?;
+            let challenges = visit_challenges(&mut inner, false).await?;
+            Ok(Self { inner, client: client.clone(), credentials, challenges })
         };
-        let (client, account) = if let Some(account) = account.filter(is_own) {
-            (builder.from_credentials(serde_json::from_str(&account)?).await?, account)
-        } else {
-            let contact = email.map(|email| format!("mailto:{email}"));
-            let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
-            let (terms_of_service_agreed, only_return_existing) = (true, false);
-            let new =
-                NewAccount { contact: &contact, terms_of_service_agreed, only_return_existing };
-            let (client, credentials) = builder.create(&new, directory.url.clone(), None).await?;
-            (client, serde_json::to_string(&credentials)?)
-        };
-        let identifiers: Vec<_> = domains.iter().cloned().map(Identifier::Dns).collect();
-        let mut inner = client.new_order(&NewOrder::new(&identifiers)).await?;
-        let challenges = visit_challenges(&mut inner, false).await?;
-        Ok(Self { inner, account, challenges })
+        start.await.map_err(|error| client.order_error(&error))
     }
 
     /// Lets the server validate the challenges, and fetches the certificate.
-    pub async fn finish(&mut self) -> Result<Certificate, Error> {
+    pub async fn finish(&mut self) -> Result<Certificate, OrderError> {
+        self.validate_and_fetch().await.map_err(|error| self.client.order_error(&error))
+    }
+
+    async fn validate_and_fetch(&mut self) -> Result<Certificate, Error> {
         visit_challenges(&mut self.inner, true).await?;
         let policy = RetryPolicy::new().timeout(POLL_TIMEOUT);
         if self.inner.poll_ready(&policy).await? != OrderStatus::Ready {
@@ -90,6 +124,27 @@ impl Order {
             }
         }
         Ok("the server could not validate the domains".to_owned())
+    }
+}
+
+/// Returns the account and its credentials.
+async fn open_account(
+    client: &Client,
+    directory: &Directory,
+    secret: AccountSecret,
+) -> Result<(Account, String), Error> {
+    let builder = Account::builder_with_http(Box::new(client.clone()));
+    match secret {
+        AccountSecret::Credentials(credentials) => {
+            Ok((builder.from_credentials(serde_json::from_str(&credentials)?).await?, credentials))
+        }
+        AccountSecret::Key(key) => {
+            let der = PrivatePkcs8KeyDer::from(BASE64_STANDARD.decode(key)?);
+            let key = (Key::from_pkcs8_der(der.clone_key())?, der.into());
+            let (account, credentials) =
+                builder.create_from_key(key, directory.url.clone()).await?;
+            Ok((account, serde_json::to_string(&credentials)?))
+        }
     }
 }
 
@@ -117,7 +172,11 @@ async fn visit_challenges(
 
 /// An HTTPS client that uses the proxy of the daemon's environment, if there is one.
 #[derive(Clone)]
-struct Client(reqwest::Client);
+struct Client {
+    http: reqwest::Client,
+    /// From an error response.
+    retry_after: Arc<OnceLock<Duration>>,
+}
 
 impl Client {
     fn new(directory: &Directory) -> Result<Self, Error> {
@@ -131,15 +190,32 @@ impl Client {
                 .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
             builder = builder.tls_certs_only(reqwest::Certificate::from_pem_bundle(&pem)?);
         }
-        Ok(Self(builder.build().map_err(root_cause)?))
+        Ok(Self { http: builder.build().map_err(root_cause)?, retry_after: Arc::default() })
+    }
+
+    fn order_error(&self, error: &Error) -> OrderError {
+        OrderError { message: error.to_string(), retry_after: self.retry_after.get().copied() }
     }
 
     async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, Error> {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, body.collect().await?.to_bytes());
-        let response = self.0.execute(request.try_into()?).await.map_err(root_cause)?;
+        let response = self.http.execute(request.try_into()?).await.map_err(root_cause)?;
+        let header =
+            response.headers().get(RETRY_AFTER).filter(|_| !response.status().is_success());
+        let parse = |text| parse_retry_after(text, SystemTime::now());
+        if let Some(delay) = header.and_then(|header| header.to_str().ok()).and_then(parse) {
+            self.retry_after.get_or_init(|| delay);
+        }
         Ok(Response::from(response).map(|body| Limited::new(body, RESPONSE_MAX)).into())
     }
+}
+
+/// The header has seconds or a date.
+fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
+    let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
+    let delay = text.parse().ok().map(Duration::from_secs).or_else(until_date)?;
+    Some(delay.min(RETRY_AFTER_MAX))
 }
 
 /// The outer errors say only that a request failed.
@@ -167,6 +243,15 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        let seconds = |text| Some(parse_retry_after(text, SystemTime::UNIX_EPOCH)?.as_secs());
+        assert_eq!(seconds("120"), Some(120));
+        assert_eq!(seconds("Thu, 01 Jan 1970 01:00:00 GMT"), Some(3600));
+        assert_eq!(seconds("18446744073709551615"), Some(RETRY_AFTER_MAX.as_secs()));
+        assert_eq!(seconds("soon"), None);
+    }
+
     #[tokio::test]
     async fn an_order_goes_through_the_proxy_of_the_environment() {
         let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -174,9 +259,10 @@ mod tests {
         // SAFETY: nextest runs each test in a process of its own.
         unsafe { std::env::set_var("HTTPS_PROXY", url) };
         let directory = Directory { url: "https://acme.test/directory".to_owned(), ca_file: None };
+        let account = AccountSecret::Key(generate_key().unwrap());
         let mut request = String::new();
         tokio::select! {
-            order = Order::start(&directory, None, None, &[]) => panic!("{:?}", order.err()),
+            order = Order::start(&directory, account, None, &[]) => panic!("{:?}", order.err()),
             _ = async { BufReader::new(proxy.accept().await?.0).read_line(&mut request).await } => {}
         }
         assert_eq!(request, "CONNECT acme.test:443 HTTP/1.1\r\n");

@@ -32,6 +32,9 @@ pub struct Config {
     /// Sources that are exempt from per-source limits and bans.
     #[serde(default)]
     pub allow: Vec<Source>,
+    /// HTTP proxies that name the client in `X-Forwarded-For`. They are exempt as `allow` is.
+    #[serde(default)]
+    pub xff_trusted_cidrs: Vec<Source>,
     #[serde(default)]
     pub access_log: bool,
 }
@@ -56,7 +59,11 @@ impl TryFrom<String> for Source {
             Some(length) => IpNet::new(address, length.parse().ok()?).ok(),
             None => Some(address.into()),
         });
-        network.map(|it| Self(it.trunc())).ok_or_else(|| format!("\"{text}\" is not a prefix"))
+        let network = network.ok_or_else(|| format!("\"{text}\" is not a prefix"))?.trunc();
+        // Clients are known by their IPv4 addresses, never by the IPv4-mapped ones.
+        let address = network.addr().to_canonical();
+        let length = network.prefix_len() - if address == network.addr() { 0 } else { 96 };
+        Ok(Self(IpNet::new_assert(address, length)))
     }
 }
 
@@ -127,6 +134,8 @@ impl Config {
 pub struct Backend {
     pub name: String,
     pub protocol: BackendProtocol,
+    #[serde(default)]
+    pub tls: Option<BackendTls>,
     pub algorithm: Algorithm,
     pub health: HealthCheck,
     #[serde(default)]
@@ -144,6 +153,17 @@ pub struct Backend {
     pub eject_for: u64,
     #[serde(default)]
     pub targets: Vec<Target>,
+}
+
+/// How the certificates of a backend's targets are verified.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackendTls {
+    /// Sent in the handshake. Without it, a certificate may have any name.
+    pub server_name: Option<String>,
+    /// The trusted certificates, in PEM: authorities, or those of the targets themselves.
+    pub ca_certificate: String,
+    pub insecure_skip_verify: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,6 +198,9 @@ pub enum ProxyProtocol {
 pub struct HealthCheck {
     pub kind: CheckKind,
     pub path: String,
+    /// The `Host` header; by default the backend's TLS server name, or else the target's address.
+    #[serde(default)]
+    pub host: Option<String>,
     pub interval: u64,
     pub timeout: u64,
     pub rise: u32,

@@ -15,11 +15,14 @@ mod settings;
 mod statistics;
 mod stream;
 mod target;
+mod target_stream;
+mod target_tls;
 mod tunnel;
 mod udp;
 
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -32,9 +35,9 @@ use tokio::time::MissedTickBehavior;
 use crate::control::{self, Request, Response};
 use crate::status::{LogQuery, Status};
 use connection::Connections;
-use limits::Limiter;
+use limits::{Limiter, Violation};
 use settings::Settings;
-use statistics::Statistics;
+use statistics::{Record, Statistics};
 
 /// The interval of the sweep, in milliseconds.
 const TICK: u64 = 250;
@@ -116,6 +119,14 @@ impl Server {
 
     fn settings(&self) -> Rc<Settings> {
         self.settings.borrow().clone()
+    }
+
+    /// Counts and logs a rejection outside of a parsed request. `status` is 0 without a response.
+    fn record_rejection(&self, client: IpAddr, violation: Violation, status: u16) {
+        self.statistics.count_rejection(violation);
+        if self.settings.borrow().access_log {
+            self.statistics.append(Record::rejection(client, violation, status), self.now());
+        }
     }
 
     async fn run(self: Rc<Self>, mut commands: mpsc::Receiver<Command>, trim: fn()) {

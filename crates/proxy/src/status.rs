@@ -80,6 +80,8 @@ pub struct LogEntry {
     pub target: String,
     pub sent_bytes: u64,
     pub duration_micros: u64,
+    /// Why the protection rejected it.
+    pub rejection_reason: Option<String>,
 }
 
 /// Selects the most recent entries of the access log.

@@ -66,6 +66,11 @@ pub const VOLUME_SEARCH: u32 = 5;
 pub const SMBIOS_UUID: u32 = 5;
 /// Added images that state the format of their source.
 pub const STATED_IMAGE_FORMAT: u32 = 5;
+/// Added TLS to a load balancer's targets, the host of its health checks, the proxies that it trusts
+/// for `X-Forwarded-For`, and the warnings about its certificates.
+pub const BALANCER_TARGET_TLS: u32 = 5;
+/// Added the ACME account key that the load balancers of a project share.
+pub const SHARED_ACME_KEY: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -4,7 +4,7 @@ import type { ReactNode } from 'react'
 import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
 import { useObject } from '../../api/queries'
-import type { LoadBalancer } from '../../api/types'
+import type { LoadBalancer, LoadBalancerTraffic } from '../../api/types'
 import { Dash } from '../../components/cells'
 import { QueryChart } from '../../components/chart/QueryChart'
 import { RangePicker, useRange } from '../../components/chart/RangePicker'
@@ -30,6 +30,7 @@ export function BalancerPage() {
         {(balancer) => (
           <>
             <Reason text={balancer.status.reason} failed={['failed', 'unavailable'].includes(balancer.status.state)} />
+            {certificateWarnings(balancer.status.proxy).map((warning) => <Reason key={warning} text={warning} failed={false} />)}
             <Tabs label="Load balancer" base={`/p/${project}/load-balancers/${name}`} tabs={TABS} current={tab} />
             <Tab tab={tab} balancer={balancer} />
           </>
@@ -38,6 +39,9 @@ export function BalancerPage() {
     </Page>
   )
 }
+
+/** The server leaves out an empty list. */
+const certificateWarnings = (report?: { certificate_warnings?: string[] } | null): string[] => report?.certificate_warnings ?? []
 
 function save(base: LoadBalancer, patch: unknown): Promise<LoadBalancer> {
   const headers = { 'if-match': `"${base.meta.revision}"` }
@@ -76,6 +80,10 @@ function History({ balancer }: { balancer: LoadBalancer }) {
   )
 }
 
+function describeRequest({ method, host, path, rejection_reason: reason }: LoadBalancerTraffic['log'][number]): string {
+  return `${method} ${host}${path}${reason ? ` (rejected: ${reason.replaceAll('_', ' ')})` : ''}`.trim()
+}
+
 function AccessLog({ balancer }: { balancer: LoadBalancer }) {
   const query = useTraffic(balancer)
   const command = <CommandLine text={`novacron lb logs ${balancer.meta.name} --follow`} />
@@ -87,7 +95,7 @@ function AccessLog({ balancer }: { balancer: LoadBalancer }) {
           <Rows
             label="Access log" titles={['Time', 'Client', 'Request', 'Status', 'VM', 'Sent', 'Duration']}
             rows={log.toReversed().map((entry): [string, ReactNode[]] => [String(entry.sequence), [
-              clock(entry.time), entry.client, `${entry.method} ${entry.host}${entry.path}`,
+              clock(entry.time), entry.client, describeRequest(entry),
               entry.status ? <span className={entry.status >= 500 ? 'text-bad' : undefined}>{entry.status}</span> : <Dash />,
               entry.vm || <Dash />, bytes(entry.sent_bytes), `${(entry.duration_us / 1000).toFixed(1)} ms`,
             ]])}

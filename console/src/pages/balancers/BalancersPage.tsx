@@ -15,7 +15,7 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { DialogButton, PageLink, useForm } from '../backups/parts'
 import { createObject, projectOf } from '../backups/requests'
-import { balancerCommand, balancerSpec, EMPTY_FORM, isHttp, needsCertificate } from './forms'
+import { allowsTargetTls, balancerCommand, balancerSpec, EMPTY_FORM, isHttp, needsCertificate } from './forms'
 
 const PROTOCOLS = [
   { value: 'http', label: 'HTTP' }, { value: 'https', label: 'HTTPS' }, { value: 'tcp', label: 'TCP' }, { value: 'tls', label: 'TCP over TLS' },
@@ -33,6 +33,8 @@ export const listeners = ({ spec }: LoadBalancer): string => spec.listeners.map(
 export function healthy({ status: { targets } }: LoadBalancer): string {
   return `${targets.filter((target) => target.state === 'healthy').length} of ${targets.length}`
 }
+
+const TARGET_TLS = [{ value: 'off', label: 'Off' }, { value: 'verify', label: 'On, verified' }, { value: 'skip', label: 'On, any certificate' }]
 
 const COLUMNS: Column<LoadBalancer>[] = [
   { id: 'name', title: 'Name', narrow: true, sort: ({ meta }) => meta.name, cell: (balancer) => <PageLink to={href(balancer)}>{balancer.meta.name}</PageLink> },
@@ -75,7 +77,22 @@ function CreateBalancer({ project, onClose }: { project: string; onClose: () => 
             <SelectField label="Algorithm" options={ALGORITHMS} {...bind('algorithm', problem, 'spec.backends[0].algorithm')} />
             <TextField label="Floating IP" placeholder="None: a node’s address" {...bind('floatingIp', problem, 'spec.floating_ip')} />
           </div>
-          {isHttp(values) && <TextField label="Health check path" placeholder="/healthz" hint="If empty, any response below 500 counts as healthy" {...bind('healthPath', problem, 'spec.backends[0].health')} />}
+          {isHttp(values) && (
+            <div className="grid grid-cols-2 gap-4">
+              <TextField label="Health check path" placeholder="/healthz" hint="If empty, any response below 500 counts as healthy" {...bind('healthPath', problem, 'spec.backends[0].health.path')} />
+              <TextField label="Health check host" placeholder="None: the target’s address" {...bind('healthHost', problem, 'spec.backends[0].health.host')} />
+            </div>
+          )}
+          {isHttp(values) && <TextField label="Trusted proxies" placeholder="192.0.2.0/24" hint="Their X-Forwarded-For header names the client" {...bind('trustedProxies', problem, 'spec.xff_trusted_cidrs')} />}
+          {allowsTargetTls(values) && (
+            <div className="grid grid-cols-2 gap-4">
+              <SelectField label="TLS to targets" options={TARGET_TLS} {...bind('targetTls', problem, 'spec.backends[0].tls.insecure_skip_verify')} />
+              {values.targetTls !== 'off' && <TextField label="Server name" placeholder="shop.example.com" {...bind('serverName', problem, 'spec.backends[0].tls.server_name')} />}
+            </div>
+          )}
+          {allowsTargetTls(values) && values.targetTls === 'verify' && (
+            <TextArea label="Target CA certificate (PEM)" hint="If empty, the node’s authorities are trusted" {...bind('targetCa', problem, 'spec.backends[0].tls.ca_certificate')} />
+          )}
           {needsCertificate(values) && (
             <>
               <TextArea label="Certificate chain (PEM)" {...bind('chain', problem, 'spec.certificates[0].chain')} />

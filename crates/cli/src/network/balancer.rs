@@ -1,8 +1,10 @@
 //! `novacron lb …`: load balancers.
 
+mod certificate_file;
 mod columns;
 mod flags;
 mod rules;
+mod tls_flags;
 mod traffic;
 
 use std::time::Duration;
@@ -16,6 +18,7 @@ use crate::args::{LabelArgs, WaitArgs, draft, put};
 use crate::client::ApiRequest;
 use crate::decode::decode;
 use crate::failure::{Failure, Result, TIMEOUT, reported};
+use crate::output;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list};
@@ -162,6 +165,11 @@ async fn report_when_applied(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         object = session.read(&NOUN, name).await?;
+    }
+    let balancer: Object<LoadBalancer> = decode(&object)?;
+    let report = balancer.status.current_report().filter(|_| !wait.no_wait);
+    for warning in report.iter().flat_map(|report| &report.certificate_warnings) {
+        output::note(format!("warning: {warning}"));
     }
     session.report(&format!("{} {verb}", NOUN.display_name(name)), &object)
 }

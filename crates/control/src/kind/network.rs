@@ -76,7 +76,7 @@ impl Controlled for AddressPool {
     const HOOKS: Hooks = Hooks {
         since: Since::Version(MANAGED_NETWORKS, "an address pool"),
         planner: None,
-        related: None,
+        related: Some(|state, _| crate::network::balancer::all(state)),
         quota: QuotaUsage::None,
         tasks: None,
         worker: None,

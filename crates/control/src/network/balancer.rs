@@ -1,5 +1,6 @@
 //! Load balancers: admission and hooks. `plan` places the proxy, and `targets` selects its VMs.
 
+mod acme_key;
 pub(crate) mod alerts;
 mod certificate;
 mod plan;
@@ -10,17 +11,19 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use novacron_model::compute::vm::PortForward;
 use novacron_model::network::balancer::{
-    ISSUED, Listener, LoadBalancerSpec, LoadBalancerStatus, PLACEMENT, PROXY, SELECTION,
+    ISSUED, Listener, LoadBalancerSpec, LoadBalancerStatus, PLACEMENT, PROPOSED_ACME_KEY, PROXY,
+    SELECTION,
 };
 use novacron_model::network::floating_ip::Holder;
 use novacron_model::request::Draft;
 use novacron_model::tenancy::quota::QuotaResource;
 use novacron_model::{Error, FloatingIp, LoadBalancer, Name, Network, Node, Object, Result, key};
-use novacron_store::version::LOAD_BALANCERS;
+use novacron_store::version::{BALANCER_TARGET_TLS, LOAD_BALANCERS};
 use novacron_store::{Key, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged_record};
+use crate::cluster::member::version;
 use crate::cluster::worker::{References, Sections, WorkerRules, Write};
 use crate::compute::vm::ports;
 use crate::index::Row;
@@ -41,7 +44,11 @@ impl Controlled for LoadBalancer {
             references: Some(references),
             follow_from_index: false,
             assignment: Some(|key| Some(key::section(key, PLACEMENT))),
-            writes: &[(PROXY, Write::Assigned), (ISSUED, Write::Assigned)],
+            writes: &[
+                (PROXY, Write::Assigned),
+                (ISSUED, Write::Assigned),
+                (PROPOSED_ACME_KEY, Write::Assigned),
+            ],
         }),
     };
 }
@@ -122,9 +129,11 @@ fn admit(
     let (state, project) = (request.state, request.project_ref()?);
     let spec = &mut balancer.spec;
     spec.check()?;
+    check_version(state, spec)?;
     check_routes(spec)?;
     spec.deny.retain(|denied| denied.until.is_none_or(|until| until > request.now));
     certificate::admit(request, spec, old.map_or(&[][..], |old| &old.spec.certificates))?;
+    certificate::admit_authorities(spec)?;
     if let Some(node) = &spec.node
         && old.is_none_or(|old| old.spec.node != spec.node)
     {
@@ -153,6 +162,19 @@ fn admit(
             .map_err(|error| error.at(format!("spec.listeners[{index}].port")))?;
     }
     Ok(rows)
+}
+
+fn check_version(state: &Snapshot, spec: &LoadBalancerSpec) -> Result<()> {
+    let features = [
+        (spec.backends.iter().any(|backend| backend.tls.is_some()), "TLS to targets"),
+        (
+            spec.backends.iter().any(|backend| backend.health.host.is_some()),
+            "a health check's host",
+        ),
+        (!spec.xff_trusted_cidrs.is_empty(), "trusting X-Forwarded-For"),
+    ];
+    let mut used = features.into_iter().filter(|(is_used, _)| *is_used);
+    used.try_for_each(|(_, feature)| version::require(state, BALANCER_TARGET_TLS, feature))
 }
 
 /// Rejects routes that are well-formed but cannot do what they appear to.
@@ -189,7 +211,10 @@ fn hold_address(
 ) -> Result<IpAddr> {
     let spec = &balancer.spec;
     let Some(name) = &spec.floating_ip else {
-        return Ok(spec.address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)));
+        let address = spec.address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+        // The planner checks this again, because a pool can be created or extended later.
+        ports::check_outside_pools(state, address).map_err(|error| error.at("spec.address"))?;
+        return Ok(address);
     };
     let mut ports: Vec<u16> = spec.listeners.iter().map(|listener| listener.port).collect();
     ports.sort_unstable();

@@ -252,6 +252,7 @@ impl Writer<'_> {
         // The last address is the broadcast address.
         let count = subnet.size() - FIRST_OFFSET - 1;
         let requested: Vec<_> = self.vm.spec.nics.iter().flatten().map(|nic| nic.ip).collect();
+        let reserved = self.virtual_addresses(network, subnet);
         let free = allocate::candidates(attachment.uid, count)
             .map(|offset| subnet.nth_v4(FIRST_OFFSET + offset))
             .find(|ip| {
@@ -259,6 +260,7 @@ impl Writer<'_> {
                 allocate::is_free(self.state, &claim)
                     && !self.claimed.contains(&claim)
                     && !requested.contains(&Some(*ip))
+                    && !reserved.iter().any(|block| block.contains(*ip))
             });
         let Some(ip) = free else {
             let message = format!(
@@ -270,6 +272,21 @@ impl Writer<'_> {
                 .hint("delete VMs, or use a network with a larger subnet"));
         };
         self.claim_requested(network, ip)
+    }
+
+    /// The parts of the subnet that guests use in addition to their own addresses, as with VRRP. A
+    /// router's block, which covers the whole subnet, is not one.
+    fn virtual_addresses(&self, network: &Object<Network>, subnet: Cidr) -> Vec<Cidr> {
+        let ports =
+            object::indexed::<Port>(self.state, ATTACHED_INDEX, &network.meta.uid.to_string());
+        let others = ports.iter().flat_map(|port| &port.spec.allowed_addresses);
+        let nics = self.vm.spec.nics.iter().flatten();
+        let own = nics
+            .filter(|nic| nic.network.as_ref().is_some_and(|name| name.as_str() == network.name()))
+            .flat_map(|nic| &nic.allowed_addresses);
+        let is_part =
+            |block: &Cidr| subnet.contains(block.address()) && block.prefix() > subnet.prefix();
+        others.chain(own).copied().filter(is_part).collect()
     }
 }
 

@@ -3,16 +3,20 @@
 use novacron_control::Resource;
 use novacron_control::compute::vm;
 use novacron_control::monitoring::built_in::{self, Check};
+use novacron_control::network::balancer::secrets::is_issued_key;
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE};
 use novacron_model::compute::vm::{MigrationSide, SideState};
 use novacron_model::network::balancer::target::{Membership, Target, TargetMode};
-use novacron_model::network::balancer::{PROXY, TargetState};
+use novacron_model::network::balancer::{
+    ACME_KEY, PROPOSED_ACME_KEY, PROXY, TargetState, acme_key_prefix,
+};
 use novacron_model::request::MigrateRequest;
 use novacron_model::{AddressPool, Bytes, Error, FloatingIp, LoadBalancer, Project, Seconds, Vm};
 use novacron_store::object;
 use serde_json::{Value, json};
 
 use crate::fixture::{World, error_text};
+use crate::members::register;
 
 fn spec(port: u16) -> Value {
     json!({
@@ -240,6 +244,90 @@ fn an_invalid_certificate_is_refused() {
         error_text(world.set::<LoadBalancer>("shop", &change)),
         "invalid spec.certificates[0].chain: the certificate is not in PEM format"
     );
+}
+
+#[test]
+fn a_listener_never_gets_the_address_of_a_pool() {
+    let mut world = World::single();
+    let listening_on = |address: &str| {
+        let mut balancer = spec(8053);
+        balancer["address"] = json!(address);
+        balancer
+    };
+    world.create::<LoadBalancer>("early", listening_on("192.0.2.10")).unwrap();
+    world.run_event_driven();
+    let range = json!({"ranges": [{"first": "192.0.2.10", "last": "192.0.2.11"}]});
+    world.create::<AddressPool>("lan", range).unwrap();
+    world.run_event_driven();
+    let status = world.get::<LoadBalancer>("early").status;
+    assert_eq!(status.node(), None);
+    assert!(status.reason.unwrap().contains("belongs to address pool"));
+    let mapped =
+        error_text(world.create::<LoadBalancer>("late", listening_on("::ffff:192.0.2.11")));
+    assert!(mapped.contains("192.0.2.11 belongs to address pool"), "{mapped}");
+}
+
+#[test]
+fn new_options_need_cluster_version_5() {
+    let backend = |field: &str, value: Value| {
+        let mut changed = spec(8080);
+        changed["backends"][0][field] = value;
+        changed
+    };
+    let changes = [
+        backend("tls", json!({"server_name": "shop.test"})),
+        backend("health", json!({"host": "shop.test"})),
+        json!({"xff_trusted_cidrs": ["192.0.2.0/24"]}),
+    ];
+    for change in changes {
+        let mut world = shop();
+        register(&mut world, "n1", 1, "10.0.0.1:7601").unwrap();
+        world.activate_version(4);
+        assert!(error_text(world.set::<LoadBalancer>("shop", &change)).contains("version 5"));
+        world.activate_version(5);
+        world.set::<LoadBalancer>("shop", &change).unwrap();
+    }
+}
+
+#[test]
+fn a_project_keeps_one_acme_key_and_shares_it_with_no_other() {
+    let mut world = World::single();
+    let create = |world: &mut World, name: &str, port| {
+        let mut balancer = spec(port);
+        balancer["acme"] = json!({"domains": ["shop.test"]});
+        world.create::<LoadBalancer>(name, balancer).unwrap();
+        world.run();
+    };
+    let key = |world: &World, name: &str| {
+        let key = world.key::<LoadBalancer>(name);
+        object::section::<Value>(&world.snapshot(), &key, ACME_KEY).unwrap()
+    };
+    create(&mut world, "one", 81);
+    create(&mut world, "two", 82);
+    for name in ["one", "two"] {
+        let proposal = json!({"key": {"sealed": name}});
+        world.report(&world.key::<LoadBalancer>(name), PROPOSED_ACME_KEY, &proposal);
+    }
+    world.plan_together();
+    world.run();
+    let shared = key(&world, "one").unwrap();
+    assert_eq!(key(&world, "two").unwrap(), shared);
+    for name in ["one", "two"] {
+        world.delete::<LoadBalancer>(name, false).unwrap();
+    }
+    create(&mut world, "three", 83);
+    assert_eq!(key(&world, "three").unwrap(), shared);
+
+    let plain = acme_key_prefix(world.project().meta.uid);
+    let may_decrypt = |world: &World| {
+        is_issued_key(&world.snapshot(), &world.key::<LoadBalancer>("three"), "n1", &plain)
+    };
+    assert!(may_decrypt(&world));
+    world.create::<Project>("other", json!({})).unwrap();
+    world.project_name = "other";
+    create(&mut world, "three", 84);
+    assert_eq!(key(&world, "three"), None);
+    assert!(!may_decrypt(&world));
 }
 
 #[test]

@@ -46,6 +46,20 @@ fn concurrent_requests_for_one_address_do_not_both_commit() {
 }
 
 #[test]
+fn a_virtual_address_is_not_allocated_but_a_routed_subnet_is() {
+    let mut world = world();
+    let allowed = ["10.10.0.4/31", "10.10.0.6", "10.10.0.0/29", "0.0.0.0/0"];
+    for name in ["one", "two"] {
+        world.create::<Vm>(name, vm(json!({"allowed_addresses": allowed}))).unwrap();
+    }
+    let mut used: Vec<_> = world.list::<Port>().iter().filter_map(|port| port.spec.ipv4).collect();
+    used.sort();
+    assert_eq!(json!(used), json!(["10.10.0.2", "10.10.0.3"]));
+    assert!(error_text(world.create::<Vm>("three", vm(json!({})))).contains("no free address"));
+    world.create::<Vm>("three", vm(json!({"ip": "10.10.0.6"}))).unwrap();
+}
+
+#[test]
 fn a_port_keeps_its_address_and_goes_with_its_vm() {
     let mut world = world();
     world.create::<SecurityGroup>("web", json!({})).unwrap();

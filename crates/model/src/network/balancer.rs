@@ -17,8 +17,9 @@ use utoipa::ToSchema;
 
 pub use check::parse_source;
 pub use spec::{
-    Acme, Algorithm, Backend, BackendProtocol, Certificate, CheckKind, DeniedSource, HealthCheck,
-    HttpRoute, Listener, ListenerProtocol, LoadBalancerSpec, Protection, ProxyProtocol, Redirect,
+    Acme, Algorithm, Backend, BackendProtocol, BackendTls, Certificate, CheckKind, DeniedSource,
+    HealthCheck, HttpRoute, Listener, ListenerProtocol, LoadBalancerSpec, Protection,
+    ProxyProtocol, Redirect,
 };
 pub use target::{TargetSet, TargetState, TargetStatus};
 
@@ -42,6 +43,12 @@ pub const PROXY: &str = "proxy";
 pub const REFUSED: &str = "refused";
 /// Section with an [`IssuedCertificate`]. The API does not return it.
 pub const ISSUED: &str = "issued";
+/// Section of a project, and of its load balancers that use ACME, with the project's [`AcmeKey`].
+/// Writer: the load balancer controller. The API does not return it.
+pub const ACME_KEY: &str = "acme_key";
+/// Section with an [`AcmeKey`] for a project that has none yet. Writer: the agent of the load
+/// balancer's node. The API does not return it.
+pub const PROPOSED_ACME_KEY: &str = "proposed_acme_key";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LoadBalancer;
@@ -199,6 +206,9 @@ pub struct ProxyReport {
     /// When the first of its certificates expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_expiry: Option<Time>,
+    /// Why clients may reject its certificates.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub certificate_warnings: Vec<String>,
     /// Why the last ACME order failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acme_error: Option<String>,
@@ -220,8 +230,20 @@ pub struct IssuedCertificate {
     pub domains: Vec<String>,
     /// In PEM.
     pub chain: String,
-    /// The private key and the ACME account as JSON, after [`secret_prefix`].
+    /// The private key as JSON, after [`secret_prefix`], and any ACME account of its own.
     pub keys: Secret,
+}
+
+/// The key of a project's ACME accounts. A server has one account for each key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AcmeKey {
+    /// PKCS #8 in base64, after [`acme_key_prefix`].
+    pub key: Secret,
+}
+
+/// As [`secret_prefix`], for the [`AcmeKey`] of a project.
+pub fn acme_key_prefix(project: uuid::Uuid) -> String {
+    format!("ACME key of project {project}\n")
 }
 
 /// Precedes the plain text of the secrets that a node seals for a load balancer. It ties them to

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::address::canonical_prefix;
 use crate::error::{Error, Result};
 
 /// A block of IPv4 or IPv6 addresses, such as `10.0.0.0/24`. Its host bits are zero.
@@ -23,7 +24,7 @@ impl Cidr {
 
     /// The block with only this address.
     pub fn host(address: impl Into<IpAddr>) -> Self {
-        let address = address.into();
+        let address = address.into().to_canonical();
         Self { address, prefix: width(address) }
     }
 
@@ -105,7 +106,8 @@ impl FromStr for Cidr {
         };
         let address: IpAddr = address.parse().map_err(|_| invalid())?;
         let prefix = prefix.parse::<u8>().ok().filter(|prefix| *prefix <= width(address));
-        let block = Self { address, prefix: prefix.ok_or_else(invalid)? };
+        let (address, prefix) = canonical_prefix(address, prefix.ok_or_else(invalid)?);
+        let block = Self { address, prefix };
         if block.bits() & block.host_mask() == 0 {
             return Ok(block);
         }

@@ -88,9 +88,11 @@ impl Files {
         let names = network.ports.iter().flat_map(|port| {
             port.spec.addresses().into_iter().map(move |ip| format!("{ip} {}", port.spec.vm))
         });
-        let leases = network.local_ports().filter_map(|port| {
-            Some(format!("{},{},{}", port.spec.mac, port.spec.ipv4?, port.spec.vm))
-        });
+        // dnsmasq would read a name such as `101` or `ignore` here as a lease time or a keyword. It
+        // finds a lease's host name in the hosts file.
+        let leases = network
+            .local_ports()
+            .filter_map(|port| Some(format!("{},{}", port.spec.mac, port.spec.ipv4?)));
         let (names, leases): (Vec<String>, Vec<String>) = (names.collect(), leases.collect());
         let config = self.config(network, overlay, resolvers);
         let is_reconfigured = update_file(&self.process().config_file(), &config)?;

@@ -120,7 +120,7 @@ async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io:
                 Connections::spawn(&server, &listener, origin, |it| serve(it, stream));
             }
             Err(violation) => {
-                server.statistics.count_rejection(violation);
+                server.record_rejection(peer.ip(), violation, 0);
                 // A reset leaves no socket in the kernel; a normal close works too.
                 let _ = stream.set_zero_linger();
             }
@@ -220,7 +220,7 @@ async fn identify_client(connection: &Connection, socket: &mut TcpStream) -> io:
     let Some(client) = client.map(canonical) else { return Ok(unread) };
     let server = &connection.server;
     let permit = server.limiter.admit(client.ip(), true, server.now()).map_err(|violation| {
-        server.statistics.count_rejection(violation);
+        server.record_rejection(client.ip(), violation, 0);
         io::ErrorKind::PermissionDenied
     })?;
     connection.client.set(client);

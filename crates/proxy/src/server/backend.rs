@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::target::{Lease, Target};
+use super::target_tls::TargetTls;
 use super::{Server, health};
 use crate::config::{self, Algorithm, TargetMode};
 use crate::status::Health;
@@ -17,6 +18,7 @@ const WEIGHT_SCALE: u64 = 100;
 
 pub(super) struct Backend {
     config: RefCell<Rc<config::Backend>>,
+    tls: RefCell<Option<Rc<TargetTls>>>,
     targets: RefCell<Rc<[Rc<Target>]>>,
     /// Counts the choices; the input of `random`, and the tie-breaker of `least_connections`.
     choices: Cell<u64>,
@@ -60,14 +62,23 @@ fn hash_address(address: IpAddr) -> u64 {
     }
 }
 
+fn target_tls(config: &config::Backend) -> Option<Rc<TargetTls>> {
+    config.tls.as_ref().map(|tls| Rc::new(TargetTls::new(tls, config.protocol)))
+}
+
 impl Backend {
     pub fn new(config: &config::Backend) -> Self {
+        let tls = RefCell::new(target_tls(config));
         let config = RefCell::new(Rc::new(config.clone()));
-        Self { config, targets: RefCell::default(), choices: Cell::new(0) }
+        Self { config, tls, targets: RefCell::default(), choices: Cell::new(0) }
     }
 
     pub fn config(&self) -> Rc<config::Backend> {
         self.config.borrow().clone()
+    }
+
+    pub fn tls(&self) -> Option<Rc<TargetTls>> {
+        self.tls.borrow().clone()
     }
 
     pub fn targets(&self) -> Rc<[Rc<Target>]> {
@@ -76,14 +87,19 @@ impl Backend {
 
     pub fn update(self: &Rc<Self>, server: &Rc<Server>, config: &config::Backend) {
         let (before, old) = (self.config.replace(Rc::new(config.clone())), self.targets());
+        let is_transport_changed = before.protocol != config.protocol
+            || before.proxy_protocol != config.proxy_protocol
+            || before.tls != config.tls;
+        if is_transport_changed {
+            self.tls.replace(target_tls(config));
+        }
         let update = |wanted: &config::Target| {
             let same_id = old.iter().find(|target| target.id == wanted.id);
             if let Some(target) = same_id.filter(|target| target.endpoint == wanted.endpoint) {
                 target.update(wanted);
-                if (before.protocol, before.proxy_protocol)
-                    != (config.protocol, config.proxy_protocol)
-                {
+                if is_transport_changed {
                     target.pool.clear();
+                    target.check_now.notify_one();
                 }
                 return target.clone();
             }

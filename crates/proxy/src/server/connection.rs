@@ -49,6 +49,8 @@ pub(super) struct Connection {
     quiet: Cell<u32>,
     /// Open requests.
     pub requests: Cell<u32>,
+    /// The bytes that have arrived since the last request began.
+    pub bytes_since_request: Cell<u32>,
     pub transfer: Transfer,
     cancelled: Cell<u16>,
     /// Woken when the connection should release its buffers or shut down.
@@ -72,17 +74,26 @@ pub(super) struct Transfer {
     pub sent: Cell<u32>,
     /// The bytes in the kernel's send queue at the last tick.
     queued: Cell<u32>,
-    /// How many milliseconds the client is behind the minimum rate.
-    body_lag: Cell<u32>,
-    read_lag: Cell<u32>,
+    body_lag: Lag,
+    read_lag: Lag,
 }
 
-/// Adds a tick in which `bytes` were moved to a lag, and returns the lag in milliseconds.
-fn update_lag(lag: &Cell<u32>, is_waiting: bool, bytes: u32, rate: u32) -> u64 {
-    let waited = u64::from(lag.get()) + if is_waiting { TICK } else { 0 };
-    let millis = waited.saturating_sub(u64::from(bytes) * 1000 / u64::from(rate));
-    lag.set(u32::try_from(millis).unwrap_or(u32::MAX));
-    millis
+/// How many milliseconds a client is behind the minimum rate; negative if it is ahead.
+#[derive(Default)]
+struct Lag(Cell<i32>);
+
+impl Lag {
+    /// Adds a tick in which `bytes` were moved. The client may get `lead_max` milliseconds ahead.
+    fn update(&self, is_waiting: bool, bytes: u32, rate: u32, lead_max: u64) {
+        let waited = if is_waiting { TICK.cast_signed() } else { 0 };
+        let earned = i64::from(bytes) * 1000 / i64::from(rate);
+        let lag = (i64::from(self.0.get()) + waited - earned).max(-lead_max.cast_signed());
+        self.0.set(i32::try_from(lag).unwrap_or(i32::MAX));
+    }
+
+    fn millis_behind(&self) -> u64 {
+        u64::try_from(self.0.get()).unwrap_or(0)
+    }
 }
 
 impl Connection {
@@ -125,9 +136,9 @@ impl Connection {
         }
     }
 
-    /// Counts a violation against the client.
-    pub fn strike(&self, violation: Violation) {
-        self.server.statistics.count_rejection(violation);
+    /// Counts a violation against the client. `status` is that of the response, or 0 without one.
+    pub fn strike(&self, violation: Violation, status: u16) {
+        self.server.record_rejection(self.client.get().ip(), violation, status);
         if let Some(permit) = &*self.permit.borrow() {
             self.server.limiter.strike(
                 self.client.get().ip(),
@@ -140,7 +151,7 @@ impl Connection {
 
     fn reject(&self, violation: Violation) {
         if self.close() {
-            self.strike(violation);
+            self.strike(violation, 0);
         }
     }
 
@@ -198,8 +209,8 @@ impl Connection {
             return None;
         }
         let is_waiting = transfer.waiting_bodies.get() > 0;
-        if update_lag(&transfer.body_lag, is_waiting, received, rate) > limits.header_timeout * 1000
-        {
+        transfer.body_lag.update(is_waiting, received, rate, limits.idle_timeout * 1000);
+        if transfer.body_lag.millis_behind() > limits.header_timeout * 1000 {
             return Some(Violation::SlowBody);
         }
         // The kernel accepts more data only in large steps, so progress is read from its queue.
@@ -207,8 +218,10 @@ impl Connection {
         let queued = if is_blocked { unacknowledged_bytes(self.descriptor) } else { 0 };
         let read = sent.saturating_add(transfer.queued.replace(queued)).saturating_sub(queued);
         let is_stalled = is_blocked || transfer.stalled_responses.get() > 0;
-        let lag = update_lag(&transfer.read_lag, is_stalled, read, rate);
-        (lag > limits.idle_timeout * 1000).then_some(Violation::SlowRead)
+        // The kernel's buffers accept bytes that nobody reads, so a reader earns no lead.
+        transfer.read_lag.update(is_stalled, read, rate, 0);
+        let is_slow = transfer.read_lag.millis_behind() > limits.idle_timeout * 1000;
+        is_slow.then_some(Violation::SlowRead)
     }
 }
 
@@ -269,6 +282,7 @@ impl Connections {
             phase: Cell::new(Phase::New),
             quiet: Cell::new(0),
             requests: Cell::new(0),
+            bytes_since_request: Cell::new(0),
             transfer: Transfer::default(),
             cancelled: Cell::new(0),
             waker: RefCell::default(),
@@ -314,7 +328,7 @@ impl Connections {
         let waited = |it: &Connection| match it.phase.get() {
             Phase::Tunnel => 0,
             _ if it.is_idle() => u64::from(it.quiet.get()) * TICK,
-            _ => it.transfer.body_lag.get().max(it.transfer.read_lag.get()).into(),
+            _ => it.transfer.body_lag.millis_behind().max(it.transfer.read_lag.millis_behind()),
         };
         // One tick may have passed at any moment.
         let mut waiting: Vec<_> = open.iter().filter(|it| waited(it) > TICK).collect();

@@ -4,6 +4,7 @@ mod batch;
 pub(super) mod body;
 mod exchange;
 mod forward;
+mod forwarded;
 mod headers;
 mod routing;
 pub(super) mod upstream;
@@ -21,12 +22,12 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 
 use super::connection::{Connection, Phase};
 use super::limits::Violation;
 use super::stream::{Client, Rewind, Transport};
 use super::target::Lease;
+use super::target_stream::TargetStream;
 use super::tunnel;
 use batch::Batched;
 use body::ResponseBody;
@@ -50,7 +51,7 @@ struct Session {
     /// Request bodies that are still being read. One may outlast its response.
     open_bodies: Cell<u32>,
     /// The target's side of a connection that has switched protocols.
-    upgraded: RefCell<Option<(Rewind<TcpStream>, Lease)>>,
+    upgraded: RefCell<Option<(Rewind<TargetStream>, Lease)>>,
 }
 
 #[derive(Clone)]
@@ -123,8 +124,12 @@ pub(super) async fn serve_http1(mut client: Client, is_new: bool) -> Option<Clie
         }
     })
     .await;
-    if matches!(&ended, Some(Err(error)) if error.is_parse()) {
-        connection.strike(Violation::Malformed);
+    let error = ended.as_ref().and_then(|result| result.as_ref().err());
+    let is_too_large = error.is_some_and(hyper::Error::is_parse_too_large);
+    if is_too_large {
+        record_oversized_head(&connection, 431);
+    } else if error.is_some_and(hyper::Error::is_parse) {
+        connection.strike(Violation::Malformed, 400);
     }
     let http1::Parts { io, read_buf, .. } = served.into_parts();
     let mut client = io.into_inner().into_inner().await?;
@@ -145,8 +150,18 @@ pub(super) async fn serve_http1(mut client: Client, is_new: bool) -> Option<Clie
         }
         _ => {}
     }
-    linger(client, session.is_mid_body.get()).await;
+    linger(client, is_too_large || session.is_mid_body.get()).await;
     None
+}
+
+/// A browser with too many cookies sends such a head with every request, so it does not count
+/// towards a ban of the browser's address. Each one ends its connection.
+fn record_oversized_head(connection: &Connection, status: u16) {
+    connection.server.record_rejection(
+        connection.client.get().ip(),
+        Violation::HeadersTooLarge,
+        status,
+    );
 }
 
 /// Closes the sending side. If the client may still be sending, its bytes are read for a moment,
@@ -183,9 +198,14 @@ pub(super) async fn serve_http2(client: Client) {
     // `h2` itself ends floods of resets and of CONTINUATION frames.
     let cause = result.as_ref().err().and_then(std::error::Error::source);
     let cause = cause.and_then(|cause| cause.downcast_ref::<h2::Error>());
+    // It gives the same reason for an oversized head.
+    let is_too_large = connection.bytes_since_request.get() > HEAD_MAX;
     match cause.filter(|cause| cause.is_library()).and_then(h2::Error::reason) {
-        Some(h2::Reason::ENHANCE_YOUR_CALM) => connection.strike(Violation::Http2Flood),
-        Some(_) => connection.strike(Violation::Malformed),
+        Some(h2::Reason::ENHANCE_YOUR_CALM) if is_too_large => {
+            record_oversized_head(&connection, 0);
+        }
+        Some(h2::Reason::ENHANCE_YOUR_CALM) => connection.strike(Violation::Http2Flood, 0),
+        Some(_) => connection.strike(Violation::Malformed, 0),
         None => {}
     }
 }

@@ -33,6 +33,7 @@ pub(super) enum Violation {
     SlowRead,
     Http2Flood,
     Malformed,
+    HeadersTooLarge,
 }
 
 impl Violation {
@@ -47,6 +48,7 @@ impl Violation {
             Self::SlowRead => "slow_read",
             Self::Http2Flood => "http2_flood",
             Self::Malformed => "malformed",
+            Self::HeadersTooLarge => "headers_too_large",
         }
     }
 }
@@ -54,10 +56,10 @@ impl Violation {
 /// A rate limit with a burst of one second, by the generic cell rate algorithm. It holds the time
 /// at which the bucket is full again, in nanoseconds.
 #[derive(Default)]
-struct Bucket(Cell<u64>);
+pub(super) struct Bucket(Cell<u64>);
 
 impl Bucket {
-    fn take(&self, rate: u32, now: u64) -> bool {
+    pub fn take(&self, rate: u32, now: u64) -> bool {
         if rate == 0 {
             return true;
         }
@@ -134,7 +136,7 @@ impl Limiter {
     pub fn configure(&self, config: &Config, inherited: Vec<Blocked>) {
         self.limits.set(config.protection);
         self.deny.replace(config.deny.clone());
-        self.allow.replace(config.allow.clone());
+        self.allow.replace([&config.allow[..], &config.xff_trusted_cidrs].concat());
         let mut bans = self.bans.borrow_mut();
         for ban in inherited {
             bans.entry(ban.source.0).or_insert(ban);
@@ -143,7 +145,8 @@ impl Limiter {
             allowed.contains(banned) || banned.contains(allowed)
         };
         bans.retain(|banned, _| {
-            config.protection.ban_after > 0 && !config.allow.iter().any(|it| overlaps(banned, it))
+            config.protection.ban_after > 0
+                && !self.allow.borrow().iter().any(|allowed| overlaps(banned, allowed))
         });
     }
 
@@ -158,12 +161,11 @@ impl Limiter {
         permit.exempt.set(self.allow.borrow().iter().any(|allowed| allowed.contains(client)));
     }
 
-    /// Admits a connection. A source that can be forged is not `verified`, and is never banned.
-    pub fn admit(&self, client: IpAddr, verified: bool, now: u64) -> Result<Permit, Violation> {
+    /// Starts to count against a source that is not blocked, without checking a limit.
+    pub fn track(&self, client: IpAddr) -> Result<Permit, Violation> {
         if self.is_blocked(client) {
             return Err(Violation::Blocked);
         }
-        let limits = self.limits.get();
         let [address, prefix] = networks(client).map(|network| self.usage(network));
         address.banned.set(false);
         for usage in [&address, &prefix] {
@@ -171,6 +173,13 @@ impl Limiter {
         }
         let permit = Permit { address, prefix, exempt: Cell::new(false) };
         self.refresh(client, &permit);
+        Ok(permit)
+    }
+
+    /// Admits a connection. A source that can be forged is not `verified`, and is never banned.
+    pub fn admit(&self, client: IpAddr, verified: bool, now: u64) -> Result<Permit, Violation> {
+        let permit = self.track(client)?;
+        let limits = self.limits.get();
         let check = |usage: &Usage, open: u32, rate: u32| match usage.open.get() {
             count if open > 0 && count > open => Err(Violation::Connections),
             _ if !usage.connections.take(rate, now) => Err(Violation::ConnectionRate),

@@ -11,7 +11,7 @@ use super::Server;
 use super::accept::Listener;
 use super::backend::Backend;
 use crate::certificate;
-use crate::config::{Blocked, Config, ListenerProtocol, Protection, Route};
+use crate::config::{Blocked, Config, ListenerProtocol, Protection, Route, Source};
 
 /// The configuration in the form that requests use.
 #[derive(Default)]
@@ -22,6 +22,7 @@ pub(super) struct Settings {
     pub routes: Vec<(Route, Option<Rc<Backend>>)>,
     pub challenges: std::collections::BTreeMap<String, String>,
     pub protection: Protection,
+    pub xff_trusted_cidrs: Vec<Source>,
     pub access_log: bool,
     /// The port that `redirect_https` leads to.
     pub https_port: Option<u16>,
@@ -95,6 +96,7 @@ pub(super) async fn apply(
         backends,
         challenges: config.challenges.clone(),
         protection: config.protection,
+        xff_trusted_cidrs: config.xff_trusted_cidrs.clone(),
         access_log: config.access_log,
         https_port: https.map(|listener| listener.port),
         tls: Some(tls),

@@ -6,17 +6,20 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use super::limits::Violation;
+use super::limits::{Bucket, Violation};
 use crate::status::{Counters, DURATION_BUCKETS, LogEntry, LogQuery};
 
 /// The number of access log entries that are kept.
 const LOG_ENTRIES: usize = 1000;
+/// The most rejections per second in the access log, so that a flood does not displace the rest.
+const LOGGED_REJECTION_RATE: u32 = 10;
 
 #[derive(Default)]
 pub(super) struct Statistics {
     counters: RefCell<Counters>,
     log: RefCell<VecDeque<Record>>,
     logged: Cell<u64>,
+    logged_rejections: Bucket,
 }
 
 /// An entry of the access log, in a form that is cheap to create.
@@ -29,6 +32,22 @@ pub(super) struct Record {
     pub sent_bytes: u64,
     pub started: Instant,
     pub duration: Duration,
+    pub violation: Option<Violation>,
+}
+
+impl Record {
+    pub fn rejection(client: IpAddr, violation: Violation, status: u16) -> Self {
+        Self {
+            client,
+            request: String::new(),
+            status,
+            target: None,
+            sent_bytes: 0,
+            started: Instant::now(),
+            duration: Duration::ZERO,
+            violation: Some(violation),
+        }
+    }
 }
 
 impl Statistics {
@@ -57,7 +76,10 @@ impl Statistics {
         }
     }
 
-    pub fn append(&self, record: Record) {
+    pub fn append(&self, record: Record, now: u64) {
+        if record.violation.is_some() && !self.logged_rejections.take(LOGGED_REJECTION_RATE, now) {
+            return;
+        }
         let mut log = self.log.borrow_mut();
         if log.len() == LOG_ENTRIES {
             log.pop_front();
@@ -85,6 +107,7 @@ impl Statistics {
                 target: record.target.as_deref().unwrap_or_default().to_owned(),
                 sent_bytes: record.sent_bytes,
                 duration_micros: micros(record.duration),
+                rejection_reason: record.violation.map(|violation| violation.as_str().to_owned()),
             }
         };
         let mut entries: Vec<_> = numbered.take(query.limit).map(entry).collect();

@@ -125,6 +125,8 @@ impl AsyncRead for ClientStream {
         })?;
         let (connection, bytes) = (&self.connection, (buffer.filled().len() - before) as u64);
         connection.server.statistics.update(|counters| counters.received_bytes += bytes);
+        let length = u32::try_from(bytes).unwrap_or(u32::MAX);
+        connection.bytes_since_request.update(|count| count.saturating_add(length));
         if connection.phase() == Phase::Tunnel {
             connection.enter(Phase::Tunnel);
         } else if self.is_http1 && bytes > 0 {

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use socket2::TcpKeepalive;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpSocket;
 use tokio::sync::Notify;
 
 use super::backend::hash;
 use super::http::upstream::Pool;
+use super::target_stream::TargetStream;
+use super::target_tls::TargetTls;
 use crate::config::{self, Endpoint, TargetMode};
 use crate::status::{Health, TargetStatus};
 
@@ -129,8 +131,13 @@ impl Target {
             || self.is_enabled() && self.last_check.borrow().is_none()
     }
 
-    /// Connects to its traffic port, or to `port`, and sends `preamble`.
-    pub async fn connect(&self, port: Option<u16>, preamble: &[u8]) -> io::Result<TcpStream> {
+    /// Connects to its traffic port, or to `port`. `preamble` is sent before a TLS handshake.
+    pub async fn connect(
+        &self,
+        port: Option<u16>,
+        preamble: &[u8],
+        tls: Option<&TargetTls>,
+    ) -> io::Result<TargetStream> {
         let endpoint = self.endpoint.as_ref().ok_or(io::ErrorKind::AddrNotAvailable)?;
         let address =
             SocketAddr::new(endpoint.address.ip(), port.unwrap_or(endpoint.address.port()));
@@ -142,7 +149,10 @@ impl Target {
         socket2::SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
         let mut stream = socket.connect(address).await?;
         stream.write_all(preamble).await?;
-        Ok(stream)
+        match tls {
+            Some(tls) => tls.connect(stream).await,
+            None => Ok(TargetStream::Plain(stream)),
+        }
     }
 
     pub fn status(&self, now: u64) -> TargetStatus {

@@ -17,6 +17,7 @@ use super::proxy_protocol;
 use super::statistics::Record;
 use super::stream::{Client, Rewind, Transport};
 use super::target::{Lease, is_local_error};
+use super::target_stream::TargetStream;
 
 /// The size of a pipe, and so the most bytes that one direction buffers.
 const PIPE_BYTES: usize = 256 << 10;
@@ -64,7 +65,7 @@ impl Drop for SessionLog<'_> {
     fn drop(&mut self) {
         let server = &self.connection.server;
         if server.settings().access_log {
-            server.statistics.append(Record {
+            let record = Record {
                 client: self.connection.client.get().ip(),
                 request: std::mem::take(&mut self.request),
                 status: 0,
@@ -72,7 +73,9 @@ impl Drop for SessionLog<'_> {
                 sent_bytes: self.sent_bytes,
                 started: self.started,
                 duration: self.started.elapsed(),
-            });
+                violation: None,
+            };
+            server.statistics.append(record, server.now());
         }
     }
 }
@@ -81,7 +84,7 @@ async fn connect(
     connection: &Connection,
     backend: &Backend,
     client: &Client,
-) -> Option<(Lease, TcpStream)> {
+) -> Option<(Lease, TargetStream)> {
     let (server, config, address) = (&connection.server, backend.config(), connection.client.get());
     let local = super::accept::canonical(client.inner.socket().local_addr().ok()?);
     let preamble = proxy_protocol::header(config.proxy_protocol, address, local);
@@ -91,7 +94,7 @@ async fn connect(
         let choice = Choice { client: address.ip(), url: "", sticky: None, tried: &tried };
         let lease = backend.wait_for_target(server, &choice).await.ok()?;
         let limit = Duration::from_secs(config.connect_timeout);
-        match timeout(limit, lease.0.connect(None, &preamble)).await {
+        match timeout(limit, lease.0.connect(None, &preamble, backend.tls().as_deref())).await {
             Ok(Ok(stream)) => {
                 lease.0.failures.set(0);
                 return Some((lease, stream));
@@ -108,11 +111,13 @@ async fn connect(
 /// bytes that the client receives to `sent`.
 pub(super) async fn relay(
     mut client: Client,
-    mut target: Rewind<TcpStream>,
+    mut target: Rewind<TargetStream>,
     sent: &mut u64,
 ) -> io::Result<()> {
     client.inner.connection.enter(Phase::Tunnel);
-    if matches!(client.inner.transport, Transport::Tls(_)) {
+    if matches!(client.inner.transport, Transport::Tls(_))
+        || matches!(target.inner, TargetStream::Tls(_))
+    {
         let sizes = (COPY_BUFFER, COPY_BUFFER);
         let copy =
             tokio::io::copy_bidirectional_with_sizes(&mut client, &mut target, sizes.0, sizes.1);
@@ -123,10 +128,10 @@ pub(super) async fn relay(
     client.write_all(&std::mem::take(&mut target.unread)).await?;
     let (connection, socket) = (&client.inner.connection, client.inner.socket());
     let statistics = &connection.server.statistics;
-    let upload = splice_all(connection, socket, &target.inner, |bytes| {
+    let upload = splice_all(connection, socket, target.inner.socket(), |bytes| {
         statistics.update(|counters| counters.received_bytes += bytes);
     });
-    let download = splice_all(connection, &target.inner, socket, |bytes| {
+    let download = splice_all(connection, target.inner.socket(), socket, |bytes| {
         statistics.update(|counters| counters.sent_bytes += bytes);
         *sent += bytes;
     });

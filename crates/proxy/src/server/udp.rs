@@ -75,7 +75,7 @@ pub(super) async fn run(
             // A datagram that does not fit in the socket's buffer is lost, as on any other hop.
             let _ = SockRef::from(&session.socket).send(&buffer[..length]);
         } else {
-            server.statistics.count_rejection(Violation::RequestRate);
+            server.record_rejection(canonical(peer).ip(), Violation::RequestRate, 0);
         }
     }
 }
@@ -93,7 +93,7 @@ fn open(
         if fits { Ok(permit) } else { Err(Violation::Connections) }
     });
     let permit =
-        permit.inspect_err(|violation| server.statistics.count_rejection(*violation)).ok()?;
+        permit.inspect_err(|violation| server.record_rejection(client.ip(), *violation, 0)).ok()?;
     let choice = Choice { client: client.ip(), url: "", sticky: None, tried: &[] };
     let lease = listener.backend.borrow().choose(&choice, now).ok()?;
     let (socket, mode) = (connect(&lease.0).ok()?, lease.0.mode.get());

@@ -3,7 +3,7 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use novacron_proxy::acme::{Directory, Order};
+use novacron_proxy::acme::{AccountSecret, Directory, Order, generate_key};
 use novacron_proxy::certificate::Validity;
 use novacron_proxy::host::firewall::{Firewall, enable_syn_cookies};
 use serde_json::json;
@@ -208,14 +208,14 @@ fn an_acme_order_succeeds_only_if_the_proxy_serves_its_challenges() {
         let mut proxy = Proxy::start("http", &[], |_| {}).await;
         let (directory, _servers) = start_pebble(&proxy).await;
         let domains = ["shop.test".to_owned(), "www.shop.test".to_owned()];
+        let key = AccountSecret::Key(generate_key().unwrap());
         let mut unserved =
-            Order::start(&directory, None, Some("a@b.test"), &domains).await.unwrap();
-        let error = unserved.finish().await.err().unwrap().to_string();
+            Order::start(&directory, key.clone(), Some("a@b.test"), &domains).await.unwrap();
+        let error = unserved.finish().await.err().unwrap().message;
         assert!(error.contains("503"), "{error}");
 
-        let account = Some(unserved.account.clone());
-        let mut order = Order::start(&directory, account, None, &domains).await.unwrap();
-        assert_eq!((&order.account, order.challenges.len()), (&unserved.account, 2));
+        let mut order = Order::start(&directory, key, None, &domains).await.unwrap();
+        assert_eq!((&order.credentials, order.challenges.len()), (&unserved.credentials, 2));
         proxy.config["challenges"] = json!(order.challenges);
         proxy.apply().unwrap();
         let issued = order.finish().await.unwrap();

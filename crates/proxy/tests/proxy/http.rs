@@ -156,6 +156,47 @@ async fn a_websocket_carries_early_bytes_and_counts_as_active() {
 }
 
 #[tokio::test]
+async fn any_upgrade_reaches_the_target_unless_it_leads_to_http() {
+    let target = Target::start("a").await;
+    let proxy = Proxy::start("http", &[target.address], |_| {}).await;
+    for (protocol, body) in [("tailscale-control-protocol", ""), ("tcp", "{}"), ("SPDY/3.1", "")] {
+        let mut stream = connect(proxy.address).await;
+        let request = format!(
+            "POST /socket HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: {protocol}\r\n\
+             content-length: {}\r\n\r\n{body}early",
+            body.len()
+        );
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let response = read_until(&mut stream, "hello early").await;
+        assert!(response.starts_with("HTTP/1.1 101") && response.contains(protocol), "{response}");
+    }
+    for protocols in ["h2c", "H2C", "websocket, h2c", "websocket h2c", "HTTP/2.0", "TLS/1.2"] {
+        let response = get(proxy.address, "/socket", &format!("upgrade: {protocols}\r\n")).await;
+        assert!(
+            response.starts_with("HTTP/1.1 200") && !response.contains("upgrade"),
+            "{response}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_health_check_sends_its_host() {
+    let target = Target::start("a").await;
+    let mut proxy = Proxy::start("http", &[target.address], |config| {
+        config["backends"][0]["health"]["kind"] = json!("http");
+        config["backends"][0]["health"]["path"] = json!("/vhost");
+    })
+    .await;
+    assert_eq!(
+        proxy.status().targets[0].reason.as_deref(),
+        Some("health check failed: status 400")
+    );
+    proxy.config["backends"][0]["health"]["host"] = json!("shop.test");
+    proxy.apply().unwrap();
+    proxy.until("a passed check", |status| status.targets[0].reason.is_none()).await;
+}
+
+#[tokio::test]
 async fn grpc_keeps_its_trailers_over_tls() {
     let (target, certificate) = (Target::start("a").await, certificate("a.test"));
     let proxy = Proxy::start("https", &[target.address], |config| {

@@ -2,11 +2,14 @@
 
 #![expect(clippy::unwrap_used, reason = "a fixture that cannot be built fails the test")]
 
+mod acme;
 mod client;
 mod fixture;
+mod forwarded;
 mod host;
 mod http;
 mod lifecycle;
 mod protection;
 mod target;
+mod target_tls;
 mod transport;

@@ -56,6 +56,57 @@ async fn slow_headers_and_bodies_are_cut_off() {
 }
 
 #[tokio::test]
+async fn an_upload_that_is_ahead_of_the_minimum_rate_may_pause() {
+    let limits = json!({"header_timeout": 1, "idle_timeout": 4, "min_transfer_rate": 256});
+    let (mut proxy, _) = protected(&limits).await;
+    let start = format!(
+        "PUT / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 100001\r\n\r\n{}",
+        "x".repeat(100_000)
+    );
+    let mut paused = connect(proxy.address).await;
+    paused.write_all(start.as_bytes()).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    paused.write_all(b"!").await.unwrap();
+    assert!(read_to_end(&mut paused).await.ends_with("x!"));
+
+    assert_eq!(raw(proxy.address, &start).await, "", "the lead has a limit");
+    proxy.until_rejected("slow_body").await;
+}
+
+#[tokio::test]
+async fn oversized_cookies_are_logged_and_ban_nobody() {
+    let (mut proxy, _) = protected(&json!({"ban_after": 2})).await;
+    for _ in 0..3 {
+        let cookie = format!("cookie: a={}\r\n", "x".repeat(70_000));
+        assert!(get(proxy.address, "/", &cookie).await.starts_with("HTTP/1.1 431"));
+    }
+    for size in [70_000, 150_000, 300_000] {
+        let mut oversized = request("/");
+        oversized.headers_mut().insert("cookie", "x".repeat(size).try_into().unwrap());
+        let mut sender = client::http2(connect(proxy.address).await).await;
+        let response = sender.send_request(oversized).await;
+        assert!(response.ok().is_none_or(|response| response.status() == 431));
+    }
+    let status = proxy.until("their end", |status| status.open_connections == 0).await;
+    assert_eq!(status.bans, []);
+    let entry = &status.log[0];
+    assert_eq!((entry.status, entry.rejection_reason.as_deref()), (431, Some("headers_too_large")));
+}
+
+#[tokio::test]
+async fn a_flood_of_rejections_does_not_displace_the_access_log() {
+    let (mut proxy, _) = protected(&json!({"request_rate_per_address": 1})).await;
+    assert!(response_for(8, &proxy).await.starts_with("HTTP/1.1 200"));
+    let burst = "GET / HTTP/1.1\r\nhost: a\r\n\r\n".repeat(1100) + "GET / HTTP/1.0\r\n\r\n";
+    raw(proxy.address, &burst).await;
+    let status = proxy.status();
+    assert!(status.counters.rejected["request_rate"] > 1000);
+    assert_eq!(status.log[0].client, "127.0.0.8");
+    let rejected = status.log.iter().find(|entry| entry.status == 429).unwrap();
+    assert_eq!(rejected.rejection_reason.as_deref(), Some("request_rate"));
+}
+
+#[tokio::test]
 async fn a_slow_target_is_not_held_against_the_client() {
     let limits = json!({"header_timeout": 1, "idle_timeout": 1, "min_transfer_rate": 256});
     let (mut proxy, target) = protected(&limits).await;
@@ -236,7 +287,8 @@ async fn the_deny_list_closes_open_connections_and_expires() {
     let mut open = connect_from(7, proxy.address).await.unwrap();
     open.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
     read_until(&mut open, "\n\n").await;
-    proxy.config["deny"] = json!([{"source": "127.0.0.6/31"}, {"source": "127.0.0.8", "until": 1}]);
+    proxy.config["deny"] =
+        json!([{"source": "::ffff:127.0.0.6/127"}, {"source": "127.0.0.8", "until": 1}]);
     proxy.apply().unwrap();
     assert_eq!(read_to_end(&mut open).await + &response_for(6, &proxy).await, "");
     assert!(response_for(8, &proxy).await.starts_with("HTTP/1.1 200"));

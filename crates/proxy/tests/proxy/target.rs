@@ -13,8 +13,11 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+
+use crate::client::read_until;
 
 pub const BIG_BYTES: usize = 32 << 20;
 
@@ -33,6 +36,11 @@ pub struct Target {
 
 impl Target {
     pub async fn start(name: &'static str) -> Arc<Self> {
+        Self::start_with(name, None).await
+    }
+
+    /// With `tls`, it answers plain HTTP with 400, as nginx does.
+    pub async fn start_with(name: &'static str, tls: Option<TlsAcceptor>) -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let target = Arc::new(Self {
             address: listener.local_addr().unwrap(),
@@ -47,16 +55,33 @@ impl Target {
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 server.connections.fetch_add(1, Ordering::Relaxed);
-                let server = server.clone();
-                let service = hyper::service::service_fn(move |it| server.clone().respond(it));
-                tokio::spawn(async move {
-                    let builder =
-                        hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
-                    builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await
-                });
+                match tls.clone() {
+                    Some(tls) => drop(tokio::spawn(server.clone().serve_tls(stream, tls))),
+                    None => drop(tokio::spawn(server.clone().serve(stream))),
+                }
             }
         });
         target
+    }
+
+    async fn serve_tls(self: Arc<Self>, mut stream: TcpStream, tls: TlsAcceptor) -> io::Result<()> {
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        if first[0].is_ascii_alphabetic() {
+            read_until(&mut stream, "\r\n\r\n").await;
+            return stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+        }
+        self.serve(tls.accept(stream).await?).await
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> io::Result<()> {
+        let service = hyper::service::service_fn(move |request| self.clone().respond(request));
+        let builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
+        let served = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+        served.await.map_err(io::Error::other)
     }
 
     async fn respond(
@@ -72,6 +97,8 @@ impl Target {
             "/health" if self.is_unhealthy.load(Ordering::Relaxed) => {
                 response = response.status(500);
             }
+            "/vhost" if request.headers()["host"] != "shop.test" => response = response.status(400),
+            "/limited" => response = response.status(429).header("retry-after", 7200),
             "/hold" => self.release.acquire().await.unwrap().forget(),
             "/big" => return Ok(Response::new(Full::from(vec![b'x'; BIG_BYTES]).boxed())),
             "/early" => {
@@ -82,9 +109,11 @@ impl Target {
                 response = response.header("set-cookie", "a=1").header("set-cookie", "b=2");
             }
             "/socket" if request.headers().contains_key("upgrade") => {
+                let protocol = request.headers()["upgrade"].clone();
                 let upgrade = hyper::upgrade::on(&mut request);
+                request.into_body().collect().await.map_err(io::Error::other)?;
                 tokio::spawn(async { echo(TokioIo::new(upgrade.await.unwrap()), "hello ").await });
-                let response = response.status(101).header("upgrade", "websocket");
+                let response = response.status(101).header("upgrade", protocol);
                 return Ok(response
                     .header("connection", "upgrade")
                     .body(BoxBody::default())

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use novacron_model::monitoring::event::Level;
 use novacron_model::network::balancer::{
-    Acme, ISSUED, IssuedCertificate, PLACEMENT, secret_prefix,
+    ACME_KEY, Acme, AcmeKey, ISSUED, IssuedCertificate, PLACEMENT, PROPOSED_ACME_KEY,
+    acme_key_prefix, secret_prefix,
 };
-use novacron_model::{Error, Result, Secret, key};
-use novacron_proxy::acme::{Directory, Order};
+use novacron_model::{Error, Project, ProjectName, Result, Seconds, Secret, key};
+use novacron_proxy::acme::{AccountSecret, Directory, Order, OrderError, generate_key};
 use novacron_proxy::certificate::Validity;
 use novacron_proxy::config::Certificate;
 use novacron_store::object;
+use novacron_store::version::SHARED_ACME_KEY;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -30,6 +32,7 @@ const STEP_TIMEOUT: Duration = Duration::from_mins(3);
 #[derive(Serialize, Deserialize)]
 struct IssuedKeys {
     key: String,
+    /// The credentials of an account of its own; empty if it uses its project's.
     account: String,
 }
 
@@ -37,10 +40,10 @@ struct IssuedKeys {
 enum Stage {
     #[default]
     Idle,
-    Starting(JoinHandle<Result<Order, String>>),
+    Starting(JoinHandle<Result<Order, OrderError>>),
     /// The proxy must serve the challenges before the order continues.
     Publishing(Box<Order>),
-    Finishing(JoinHandle<Result<Certificate, String>>),
+    Finishing(JoinHandle<Result<Certificate, OrderError>>),
     Storing(Certificate),
 }
 
@@ -52,7 +55,10 @@ pub(super) struct Certificates {
     stage: Stage,
     /// What the current or last order is for.
     ordered: Option<Acme>,
-    account: Option<String>,
+    /// The credentials of an account from before the projects had theirs.
+    own_account: Option<String>,
+    /// The key of that account until the server has confirmed it.
+    own_key: Option<String>,
     pub challenges: BTreeMap<String, String>,
     /// Why the last order failed.
     pub error: Option<String>,
@@ -85,7 +91,9 @@ impl Certificates {
             let keys = plain.strip_prefix(&secret_prefix(context.balancer.meta.uid));
             let keys = keys.and_then(|keys| serde_json::from_str::<IssuedKeys>(keys).ok());
             let keys = keys.ok_or_else(|| Error::internal("the issued key cannot be read"))?;
-            self.account.get_or_insert(keys.account);
+            if self.own_account.is_none() && !keys.account.is_empty() {
+                self.own_account = Some(keys.account);
+            }
             certificates.push(Certificate { chain: issued.chain.clone(), key: keys.key });
         }
         self.decrypted = used;
@@ -103,7 +111,7 @@ impl Certificates {
             && !self.is_ordering()
             && self.retry_at.is_none_or(|time| time <= Instant::now())
         {
-            self.start(acme.clone());
+            self.start(context, acme.clone()).await;
         }
         Ok(certificates)
     }
@@ -122,22 +130,50 @@ impl Certificates {
         Ok(plain)
     }
 
-    fn start(&mut self, acme: Acme) {
+    async fn start(&mut self, context: &Context<'_>, acme: Acme) {
         let Some(directory) = self.directory.clone() else {
             self.error = Some("ACME is off; set acme.directory in the node's settings".to_owned());
             return;
         };
-        let account = self.account.clone();
-        self.stage = Stage::Starting(spawn_step(async move {
-            Order::start(&directory, account, acme.email.as_deref(), &acme.domains).await
-        }));
+        match self.account(context, &directory).await {
+            Ok(Some(account)) => {
+                self.stage = Stage::Starting(spawn_step(async move {
+                    Order::start(&directory, account, acme.email.as_deref(), &acme.domains).await
+                }));
+            }
+            Ok(None) => {}
+            Err(error) => self.error = Some(format!("there is no ACME account: {}", error.message)),
+        }
+    }
+
+    /// Returns `None` until the project's key has been stored.
+    async fn account(
+        &mut self,
+        context: &Context<'_>,
+        directory: &Directory,
+    ) -> Result<Option<AccountSecret>> {
+        let own = self.own_account.as_deref();
+        if let Some(own) = own.and_then(|own| AccountSecret::from_credentials(own, directory)) {
+            return Ok(Some(own));
+        }
+        self.own_account = None;
+        if context.node.has_version(SHARED_ACME_KEY) {
+            self.own_key = None;
+            return Ok(project_key(context).await?.map(AccountSecret::Key));
+        }
+        if self.own_key.is_none() {
+            self.own_key = Some(new_key()?);
+        }
+        Ok(self.own_key.clone().map(AccountSecret::Key))
     }
 
     /// Takes the order's next step. Call it after the proxy has received `challenges`.
     pub async fn advance(&mut self, context: &Context<'_>) {
         let next = match std::mem::take(&mut self.stage) {
             Stage::Starting(task) if task.is_finished() => join(task).await.map(|order| {
-                self.account = Some(order.account.clone());
+                if self.own_key.is_some() {
+                    self.own_account = Some(order.credentials.clone());
+                }
                 self.challenges.clone_from(&order.challenges);
                 Stage::Publishing(Box::new(order))
             }),
@@ -158,17 +194,20 @@ impl Certificates {
         match next {
             Ok(stage) => self.stage = stage,
             Err(error) => {
-                let error: String = error.chars().take(512).collect();
-                self.error = Some(format!("the ACME order failed: {error}"));
                 self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
-                self.retry_at = Some(Instant::now() + self.backoff);
+                let delay = self.backoff.max(error.retry_after.unwrap_or_default());
+                self.retry_at = Some(Instant::now() + delay);
+                let message: String = error.message.chars().take(512).collect();
+                let next = context.node.now().plus(Seconds(delay.as_secs()));
+                self.error =
+                    Some(format!("the ACME order failed: {message}; next attempt at {next}"));
             }
         }
     }
 
     async fn store(&mut self, context: &Context<'_>, certificate: &Certificate) -> Result<()> {
         let Context { node, state, key, balancer } = *context;
-        let account = self.account.clone().unwrap_or_default();
+        let account = self.own_account.clone().unwrap_or_default();
         let keys = serde_json::json!(IssuedKeys { key: certificate.key.clone(), account });
         let plain = format!("{}{keys}", secret_prefix(balancer.meta.uid));
         let keys = node.config.secrets.seal(state, key, plain).await?;
@@ -188,16 +227,46 @@ impl Certificates {
     }
 }
 
+fn new_key() -> Result<String> {
+    generate_key().map_err(|error| Error::internal(format!("no key was generated: {error}")))
+}
+
+/// The project's ACME account key. If there is none yet, proposes one and returns `None`.
+async fn project_key(context: &Context<'_>) -> Result<Option<String>> {
+    let Context { node, state, key, balancer } = *context;
+    let project = balancer.meta.project.as_ref().map(ProjectName::as_str).unwrap_or_default();
+    let prefix = acme_key_prefix(object::expect::<Project>(state, None, project)?.meta.uid);
+    if let Some(shared) = object::section::<AcmeKey>(state, key.as_str(), ACME_KEY)? {
+        let plain = node.config.secrets.open(key, &shared.key).await?;
+        let plain = plain.strip_prefix(&prefix).map(str::to_owned);
+        return plain.map(Some).ok_or_else(|| Error::internal("its key cannot be read"));
+    }
+    if state.get(&key::section(key.as_str(), PROPOSED_ACME_KEY)).is_none() {
+        let sealed =
+            node.config.secrets.seal(state, key, format!("{prefix}{}", new_key()?)).await?;
+        let sealed = sealed.ok_or_else(|| Error::unavailable("its key cannot be encrypted"))?;
+        let mut txn = report::section(state, key, PROPOSED_ACME_KEY, &AcmeKey { key: sealed })?;
+        for section in [PLACEMENT, ACME_KEY] {
+            txn = txn.require(report::unchanged(state, &key::section(key.as_str(), section)));
+        }
+        commit(node, txn).await?;
+    }
+    Ok(None)
+}
+
+fn local_error(message: String) -> OrderError {
+    OrderError { message, retry_after: None }
+}
+
 fn spawn_step<T: Send + 'static>(
-    step: impl Future<Output = Result<T, novacron_proxy::acme::Error>> + Send + 'static,
-) -> JoinHandle<Result<T, String>> {
+    step: impl Future<Output = Result<T, OrderError>> + Send + 'static,
+) -> JoinHandle<Result<T, OrderError>> {
     let step = Box::pin(step);
     tokio::spawn(async move {
-        let result = timeout(STEP_TIMEOUT, step).await.map_err(|_| "it timed out".to_owned())?;
-        result.map_err(|error| error.to_string())
+        timeout(STEP_TIMEOUT, step).await.map_err(|_| local_error("it timed out".to_owned()))?
     })
 }
 
-async fn join<T>(task: JoinHandle<Result<T, String>>) -> Result<T, String> {
-    task.await.map_err(|error| error.to_string())?
+async fn join<T>(task: JoinHandle<Result<T, OrderError>>) -> Result<T, OrderError> {
+    task.await.map_err(|error| local_error(error.to_string()))?
 }

@@ -5,8 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use novacron_model::compute::vm::Protocol;
 use novacron_model::network::balancer::target::{Endpoint, Target, TargetMode};
-use novacron_model::network::balancer::{Backend, DeniedSource, LoadBalancerSpec};
+use novacron_model::network::balancer::{Backend, BackendTls, DeniedSource, LoadBalancerSpec};
 use novacron_model::{Error, Result};
+use novacron_proxy::certificate::system_authorities;
 use novacron_proxy::config::{self, Blocked, Certificate, Source};
 use novacron_proxy::host::neighbours;
 use serde::Serialize;
@@ -28,7 +29,8 @@ pub(super) fn build(spec: &LoadBalancerSpec, inputs: Inputs<'_>) -> Result<confi
     for backend in &spec.backends {
         let own = inputs.targets.iter().filter(|target| target.backend == backend.name);
         let targets = own.map(|it| target(backend, it)).collect();
-        backends.push(config::Backend { targets, ..convert(backend)? });
+        let tls = backend.tls.as_ref().map(target_tls);
+        backends.push(config::Backend { targets, tls, ..convert(backend)? });
     }
     Ok(config::Config {
         address: inputs.address,
@@ -41,6 +43,7 @@ pub(super) fn build(spec: &LoadBalancerSpec, inputs: Inputs<'_>) -> Result<confi
         protection: convert(&spec.protection)?,
         deny: spec.deny.iter().map(blocked).collect::<Result<_>>()?,
         allow: convert(&spec.allow)?,
+        xff_trusted_cidrs: convert(&spec.xff_trusted_cidrs)?,
         access_log: spec.access_log,
     })
 }
@@ -49,6 +52,17 @@ pub(super) fn build(spec: &LoadBalancerSpec, inputs: Inputs<'_>) -> Result<confi
 fn convert<T: DeserializeOwned>(value: &impl Serialize) -> Result<T> {
     let converted = serde_json::to_value(value).and_then(serde_json::from_value);
     converted.map_err(|error| Error::internal(format!("the proxy rejects the spec: {error}")))
+}
+
+fn target_tls(tls: &BackendTls) -> config::BackendTls {
+    // A public authority issues certificates to anyone, so it proves nothing without a name.
+    let trusts_system = tls.server_name.is_some() && !tls.insecure_skip_verify;
+    let system = || trusts_system.then(|| system_authorities().to_owned());
+    config::BackendTls {
+        server_name: tls.server_name.clone(),
+        ca_certificate: tls.ca_certificate.clone().or_else(system).unwrap_or_default(),
+        insecure_skip_verify: tls.insecure_skip_verify,
+    }
 }
 
 fn blocked(denied: &DeniedSource) -> Result<Blocked> {
@@ -94,7 +108,10 @@ mod tests {
             "backends": [{
                 "name": "web", "labels": {"a": "b"}, "port": 80, "algorithm": "consistent_hash",
                 "sticky_cookie": "id", "proxy_protocol": "v2", "slow_start": "1m",
+                "health": {"host": "a.test"},
+                "tls": {"server_name": "a.test", "ca_certificate": "text"},
             }],
+            "xff_trusted_cidrs": ["192.0.2.0/24"],
             "routes": [{"host": "a.test", "redirect": {"location": "/b"}}],
             "deny": [{"source": "192.0.2.7/24", "until": "1970-01-01T00:00:01Z"}],
         }))
@@ -104,6 +121,7 @@ mod tests {
         let config = serde_json::to_value(build(&spec, inputs).unwrap()).unwrap();
         let spec = serde_json::to_value(spec).unwrap();
         assert_eq!(config["protection"], spec["protection"]);
+        assert_eq!(config["xff_trusted_cidrs"], spec["xff_trusted_cidrs"]);
         for (field, value) in spec["backends"][0].as_object().unwrap() {
             let is_for_the_planner = ["labels", "port"].contains(&field.as_str());
             assert!(is_for_the_planner || config["backends"][0][field] == *value, "{field}");

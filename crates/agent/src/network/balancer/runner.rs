@@ -9,9 +9,10 @@ use novacron_model::network::balancer::target::{Target, TargetMode, TargetReport
 use novacron_model::network::balancer::{ProxyReport, TargetState};
 use novacron_model::{Error, LoadBalancer, Object, Result, Time};
 use novacron_proxy::acme::Directory;
-use novacron_proxy::certificate::Validity;
+use novacron_proxy::certificate::{self, Validity};
 use novacron_proxy::status::Health;
 use novacron_proxy::{Config, Status};
+use novacron_store::version::BALANCER_TARGET_TLS;
 use novacron_store::{Key, Snapshot};
 use tokio::time::Instant;
 
@@ -123,6 +124,7 @@ impl Runner {
             pid: previous.and_then(|it| it.pid),
             targets: previous.map(|it| it.targets.clone()).unwrap_or_default(),
             certificate_expiry: expiries.map(|validity| Time(validity.not_after)).min(),
+            certificate_warnings: certificate_warnings(context.node, config),
             acme_error: self.certificates.error.clone(),
             firewall_error: None,
         }
@@ -167,6 +169,14 @@ impl Runner {
         }
         reports
     }
+}
+
+fn certificate_warnings(node: &Node, config: &Config) -> Vec<String> {
+    if !node.has_version(BALANCER_TARGET_TLS) {
+        return Vec::new();
+    }
+    let chains = config.certificates.iter().map(|certificate| &certificate.chain);
+    chains.flat_map(|chain| certificate::warnings(chain, node.now().0)).collect()
 }
 
 /// Whether a migration need not wait for a target's open connections: they survive it unless they

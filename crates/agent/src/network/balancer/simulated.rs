@@ -49,6 +49,7 @@ async fn reconcile(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
         pid: None,
         targets: selection.targets.iter().map(target_report).collect(),
         certificate_expiry: None,
+        certificate_warnings: Vec::new(),
         acme_error: None,
         firewall_error: None,
     };

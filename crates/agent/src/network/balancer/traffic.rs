@@ -109,6 +109,7 @@ fn log_entry(entry: LogEntry) -> AccessLogEntry {
         vm,
         sent_bytes,
         duration_us,
+        rejection_reason: entry.rejection_reason,
     }
 }
 

@@ -29,6 +29,11 @@ pub(super) const COLUMNS: &[Column<Balancer>] = &[
     Column::detail("Certificate expires", |balancer| {
         seconds(balancer.status.current_report().and_then(|report| report.certificate_expiry))
     }),
+    Column::detail("Warnings", |balancer| {
+        let report = balancer.status.current_report();
+        lines(report.iter().flat_map(|report| report.certificate_warnings.iter().cloned()))
+    }),
+    Column::detail("XFF trusted", |balancer| balancer.spec.xff_trusted_cidrs.join(" ")),
     Column::detail("Denied", denied),
     Column::detail("Allowed", |balancer| balancer.spec.allow.join(" ")),
     Column::detail("Firewall", |balancer| {
@@ -61,12 +66,18 @@ fn healthy(balancer: &Balancer) -> String {
 
 fn backend(backend: &Backend) -> String {
     let labels: Vec<_> = backend.labels.iter().map(|(key, it)| format!("{key}={it}")).collect();
-    let check = match backend.health.kind {
-        CheckKind::Http => format!("http:{}", backend.health.path),
-        kind => text(&kind),
+    let check = match (backend.health.kind, &backend.health.host) {
+        (CheckKind::Http, Some(host)) => format!("http://{host}{}", backend.health.path),
+        (CheckKind::Http, None) => format!("http:{}", backend.health.path),
+        (kind, _) => text(&kind),
+    };
+    let tls = match &backend.tls {
+        Some(tls) if tls.insecure_skip_verify => " over unverified TLS",
+        Some(_) => " over TLS",
+        None => "",
     };
     format!(
-        "{}: {}, {} port {}, {}, health check {check}",
+        "{}: {}, {}{tls} port {}, {}, health check {check}",
         backend.name,
         labels.join(" "),
         text(&backend.protocol),

@@ -1,15 +1,14 @@
 //! The flags of `lb create` and `lb set`, and how they change a spec.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 
 use clap::Args;
 use novacron_model::Seconds;
 use serde_json::{Map, Value, json};
 
+use super::tls_flags::{CertificateFlags, TargetTlsFlags};
 use crate::args::{put, typed};
-use crate::failure::{Failure, Result};
-use crate::input::read_text;
+use crate::failure::Result;
 
 const PROTOCOLS: [&str; 6] = ["http", "https", "tcp", "tls", "tls-passthrough", "udp"];
 const ALGORITHMS: [&str; 6] =
@@ -36,7 +35,7 @@ pub struct SpecFlags {
     /// Network over which targets are reached [default: that of their first NIC]
     #[arg(long, value_name = "NETWORK")]
     target_network: Option<String>,
-    #[arg(help = "Health check: http:/PATH, tcp, auto or none [default: auto]")]
+    #[arg(help = "Health check: http:/PATH, http://HOST/PATH, tcp, auto or none [default: auto]")]
     #[arg(long, value_name = "CHECK", value_parser = health_check)]
     health: Option<Value>,
     /// How to choose a target; a VM's label lb-weight sets its weight [default: round-robin]
@@ -51,12 +50,14 @@ pub struct SpecFlags {
     /// Send the client's address to the targets with the PROXY protocol
     #[arg(long, value_name = "VERSION", value_parser = ["v1", "v2", "none"])]
     proxy_protocol: Option<String>,
-    /// Certificate chain in PEM; may be repeated, and replaces all uploaded certificates
-    #[arg(long, value_name = "FILE", requires = "key")]
-    certificate: Vec<PathBuf>,
-    /// Private key in PEM, one for each --certificate
-    #[arg(long, value_name = "FILE", requires = "certificate")]
-    key: Vec<PathBuf>,
+    #[command(flatten)]
+    target_tls: TargetTlsFlags,
+    /// Address or prefix of an HTTP proxy whose X-Forwarded-For header names the client; may be
+    /// repeated, and replaces the list; "" clears it
+    #[arg(long, value_name = "CIDR")]
+    xff_trusted_cidr: Vec<String>,
+    #[command(flatten)]
+    certificates: CertificateFlags,
     /// Obtain and renew a certificate for this domain with ACME; may be repeated
     #[arg(long, value_name = "DOMAIN")]
     acme: Vec<String>,
@@ -96,9 +97,11 @@ impl SpecFlags {
                 listener["redirect_https"] = redirect.into();
             }
         }
-        self.apply_to_backend(spec);
-        if !self.certificate.is_empty() {
-            spec["certificates"] = self.read_certificates()?;
+        self.apply_to_backend(spec)?;
+        put(spec, "certificates", self.certificates.read()?);
+        if !self.xff_trusted_cidr.is_empty() {
+            let cidrs = self.xff_trusted_cidr.iter().filter(|cidr| !cidr.is_empty());
+            spec["xff_trusted_cidrs"] = cidrs.cloned().collect();
         }
         if !self.acme.is_empty() {
             spec["acme"]["domains"] = json!(self.acme);
@@ -117,9 +120,9 @@ impl SpecFlags {
         Ok(())
     }
 
-    fn apply_to_backend(&self, spec: &mut Value) {
+    fn apply_to_backend(&self, spec: &mut Value) -> Result<()> {
         let listener = spec["listeners"][0].clone();
-        let Some(backends) = spec["backends"].as_array_mut() else { return };
+        let Some(backends) = spec["backends"].as_array_mut() else { return Ok(()) };
         let name = self.backend.as_deref();
         let found = backends.iter().position(|it| name.is_none_or(|name| it["name"] == name));
         let index = found.unwrap_or_else(|| {
@@ -147,35 +150,17 @@ impl SpecFlags {
         for (field, value) in self.health.iter().filter_map(Value::as_object).flatten() {
             backend["health"][field] = value.clone();
         }
-    }
-
-    fn read_certificates(&self) -> Result<Value> {
-        if self.certificate.len() != self.key.len() {
-            return Err(Failure::usage("give one --key for each --certificate"));
+        // A node of an earlier release rejects a field that it does not know, even if it is null.
+        if let Some(health) = backend.get_mut("health").and_then(Value::as_object_mut) {
+            health.retain(|_, value| !value.is_null());
         }
-        let pairs = self.certificate.iter().zip(&self.key);
-        pairs
-            .map(|(chain, key)| {
-                Ok(json!({"chain": without_keys(&read_text(chain)?), "key": read_text(key)?}))
-            })
-            .collect()
+        self.target_tls.apply(backend)
     }
 }
 
 /// An empty name removes the field.
-fn name_or_null(name: &str) -> Value {
+pub(super) fn name_or_null(name: &str) -> Value {
     if name.is_empty() { Value::Null } else { name.into() }
-}
-
-/// Removes the private keys from PEM text, so that one file can serve as chain and as key.
-fn without_keys(pem: &str) -> String {
-    let mut is_in_key = false;
-    let is_kept = |line: &&str| {
-        let is_boundary = line.contains("PRIVATE KEY-----");
-        is_in_key ^= is_boundary;
-        !is_in_key && !is_boundary
-    };
-    pem.split_inclusive('\n').filter(is_kept).collect()
 }
 
 /// A listener keeps its other options if its protocol and port stay the same.
@@ -201,10 +186,25 @@ fn listener(text: &str) -> Result<Value, String> {
 
 fn health_check(text: &str) -> Result<Value, String> {
     match text.split_once(':') {
-        Some(("http", path)) if path.starts_with('/') => Ok(json!({"kind": "http", "path": path})),
+        Some(("http", rest)) if rest.starts_with("//") => health_url(text),
+        Some(("http", path)) if path.starts_with('/') => {
+            Ok(json!({"kind": "http", "path": path, "host": null}))
+        }
+        Some(("https", _)) => {
+            Err("write http://HOST/PATH; a check uses TLS if --target-tls is on".to_owned())
+        }
         None if ["http", "tcp", "auto", "none"].contains(&text) => Ok(json!({"kind": text})),
-        _ => Err("write http:/PATH, tcp, auto or none".to_owned()),
+        _ => Err("write http:/PATH, http://HOST/PATH, tcp, auto or none".to_owned()),
     }
+}
+
+fn health_url(text: &str) -> Result<Value, String> {
+    let invalid = || "write http://HOST/PATH or http://HOST:PORT/PATH".to_owned();
+    let url: http::Uri = text.parse().map_err(|_| invalid())?;
+    let host = url.authority().ok_or_else(invalid)?.as_str();
+    let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let path = format!("{}{query}", url.path());
+    Ok(json!({"kind": "http", "host": host, "port": url.port_u16(), "path": path}))
 }
 
 pub(super) fn pair(text: &str) -> Result<(String, String), String> {
@@ -235,9 +235,27 @@ mod tests {
     }
 
     #[test]
-    fn a_private_key_in_the_certificate_file_is_not_sent_as_the_chain() {
-        let key = "-----BEGIN EC PRIVATE KEY-----\nsecret\n-----END EC PRIVATE KEY-----\n";
-        assert_eq!(without_keys(&format!("first\n{key}second\n")), "first\nsecond\n");
+    fn a_health_url_sets_the_host_the_port_and_the_path() {
+        let mut spec = json!({"backends": []});
+        let line = "create --listen http:80 --target-label a=b --health http://a.test:81/up?full=1";
+        let health = apply(&mut spec, line).backends.remove(0).health;
+        assert_eq!(health.host.as_deref(), Some("a.test:81"));
+        assert_eq!((health.port, health.path.as_str()), (Some(81), "/up?full=1"));
+        let health = apply(&mut spec, "set --health http://a.test").backends.remove(0).health;
+        assert_eq!((health.port, health.path.as_str()), (None, "/"));
+        apply(&mut spec, "set --health http:/up");
+        assert_eq!(spec["backends"][0]["health"], json!({"kind": "http", "path": "/up"}));
+    }
+
+    #[test]
+    fn a_verification_flag_turns_on_tls_to_the_targets() {
+        let mut spec = json!({"backends": []});
+        let mut tls = |line| apply(&mut spec, line).backends.remove(0).tls;
+        assert_eq!(tls("create --listen http:80 --target-label a=b"), None);
+        assert!(tls("set --target-tls-skip-verify").unwrap().insecure_skip_verify);
+        let verified = tls("set --target-server-name a.test --target-tls-skip-verify=false");
+        assert_eq!(verified.unwrap().server_name.as_deref(), Some("a.test"));
+        assert_eq!(tls("set --target-tls=false"), None);
     }
 
     #[test]

@@ -88,12 +88,15 @@ impl AccessLogArgs {
 fn format_entry(entry: &AccessLogEntry) -> String {
     let AccessLogEntry { client, method, host, path, sent_bytes, duration_us, .. } = entry;
     let status = text(&Some(entry.status).filter(|status| *status != 0));
+    let rejection = entry.rejection_reason.as_ref().map(|reason| format!(" rejected: {reason}"));
     one_line(&format!(
-        "{} {client} {method} {} {status} {} {sent_bytes} B {}.{} ms",
+        "{} {client} {} {} {status} {} {sent_bytes} B {}.{} ms{}",
         seconds(entry.time),
+        text(method),
         text(&format!("{host}{path}")),
         text(&entry.vm),
         duration_us / 1000,
         duration_us / 100 % 10,
+        rejection.unwrap_or_default(),
     ))
 }

@@ -77,13 +77,7 @@ pub(crate) fn claim_port(
         return Err(Error::invalid(field, "a port must be between 1 and 65535"));
     }
     let (host, address) = (port.host, port.address);
-    if let IpAddr::V4(address) = address
-        && let Some(pool) =
-            object::list::<AddressPool>(state, None).iter().find(|pool| pool.spec.contains(address))
-    {
-        let message = format!("{address} belongs to address pool \"{}\"", pool.name());
-        return Err(Error::invalid(".address", message).hint("use it as a floating IP"));
-    }
+    check_outside_pools(state, address)?;
     for conflict in port_conflicts(port) {
         if rows.contains(&conflict) {
             let message = format!("port {host} on {address} is forwarded twice");
@@ -106,6 +100,18 @@ pub(crate) fn claim_port(
     }
     for row in port_rows(port) {
         add_row(rows, row);
+    }
+    Ok(())
+}
+
+/// Rejects an address that is, or may become, some project's floating IP.
+pub(crate) fn check_outside_pools(state: &Snapshot, address: IpAddr) -> Result<()> {
+    if let IpAddr::V4(address) = address
+        && let Some(pool) =
+            object::list::<AddressPool>(state, None).iter().find(|pool| pool.spec.contains(address))
+    {
+        let message = format!("{address} belongs to address pool \"{}\"", pool.name());
+        return Err(Error::invalid(".address", message).hint("use it as a floating IP"));
     }
     Ok(())
 }

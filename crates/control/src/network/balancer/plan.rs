@@ -10,7 +10,7 @@ use novacron_model::{Level, LoadBalancer, Member, Name, Node, Object, Result, Ti
 use novacron_store::{Snapshot, Txn, object};
 use serde::{Deserialize, Serialize};
 
-use super::{claimed_ports, hold_address, host_ports, release_address, targets};
+use super::{acme_key, claimed_ports, hold_address, host_ports, release_address, targets};
 use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record, rewrite};
 use crate::cluster::data_key;
 use crate::compute::vm::ports;
@@ -45,7 +45,7 @@ pub(super) fn plan(state: &Snapshot, key: &str, now: Time) -> Result<Plan> {
     let project = ProjectRef::of(state, &balancer)?;
     let context = Context { state, key, project, balancer: &balancer, now };
     let mut txn = Txn::new();
-    for step in [place, accept_or_revert, targets::select] {
+    for step in [acme_key::share, place, accept_or_revert, targets::select] {
         step(&context, &mut txn)?;
         if !txn.is_empty() {
             require_unchanged(&mut txn, Some(context.project.uid), &balancer);

@@ -74,7 +74,7 @@ pub struct Nic {
 /// A host port forwarded to the guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PortForward {
-    #[serde(default = "loopback")]
+    #[serde(default = "loopback", deserialize_with = "crate::network::address::canonical")]
     #[schema(value_type = String, example = "127.0.0.1")]
     pub address: IpAddr,
     #[schema(minimum = 1, maximum = 65535)]

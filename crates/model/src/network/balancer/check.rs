@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use super::spec::{
-    Acme, Algorithm, Backend, BackendProtocol, HttpRoute, Listener, ListenerProtocol,
+    Acme, Algorithm, Backend, BackendProtocol, BackendTls, HttpRoute, Listener, ListenerProtocol,
     LoadBalancerSpec, ProxyProtocol,
 };
 use crate::error::{Error, Result};
 use crate::meta::check_labels;
+use crate::network::address::canonical_prefix;
 use crate::units::Seconds;
 
 const DAY: u64 = 86_400;
@@ -24,6 +25,7 @@ impl LoadBalancerSpec {
         check_count("spec.certificates", self.certificates.len(), 0..=8)?;
         check_count("spec.deny", self.deny.len(), 0..=1024)?;
         check_count("spec.allow", self.allow.len(), 0..=256)?;
+        check_count("spec.xff_trusted_cidrs", self.xff_trusted_cidrs.len(), 0..=64)?;
         let mut names = BTreeSet::new();
         check_each("spec.backends", &self.backends, |backend| {
             let twice = format!("two backends are named \"{}\"", backend.name);
@@ -39,6 +41,9 @@ impl LoadBalancerSpec {
         check_each("spec.routes", &self.routes, |route| self.check_route(route))?;
         check_each("spec.deny", &self.deny, |denied| check_source(".source", &denied.source))?;
         check_each("spec.allow", &self.allow, |source| check_source("", source))?;
+        check_each("spec.xff_trusted_cidrs", &self.xff_trusted_cidrs, |source| {
+            check_source("", source)
+        })?;
         self.acme.iter().try_for_each(|acme| self.check_acme(acme))?;
         let is_multicast = self.address.is_some_and(|address| address.is_multicast());
         require(!is_multicast, "spec.address", "a listener cannot use a multicast address")?;
@@ -73,6 +78,9 @@ impl LoadBalancerSpec {
             return Err(Error::invalid(".backend", message)
                 .hint("change the backend's protocol, or name another backend"));
         }
+        let is_passthrough = listener.protocol == ListenerProtocol::TlsPassthrough;
+        let message = "a tls_passthrough listener needs a backend without TLS of its own";
+        require(!is_passthrough || backend.tls.is_none(), ".backend", message)?;
         let terminates =
             matches!(listener.protocol, ListenerProtocol::Https | ListenerProtocol::Tls);
         if terminates && self.certificates.is_empty() && self.acme.is_none() {
@@ -149,6 +157,12 @@ fn check_backend(backend: &Backend) -> Result<()> {
     require((1..=100).contains(&health.rise), ".health.rise", "write 1 to 100 checks")?;
     require((1..=100).contains(&health.fall), ".health.fall", "write 1 to 100 checks")?;
     check_path(".health.path", &health.path)?;
+    let message = "write a host name, optionally with a port";
+    require(health.host.as_deref().is_none_or(is_host), ".health.host", message)?;
+    if let Some(tls) = &backend.tls {
+        require(backend.protocol != BackendProtocol::Udp, ".tls", "a udp backend cannot use TLS")?;
+        check_target_tls(tls)?;
+    }
     check_seconds(".health.interval", health.interval, 1..=3600)?;
     check_seconds(".health.timeout", health.timeout, 1..=60)?;
     check_seconds(".slow_start", backend.slow_start, 0..=3600)?;
@@ -167,13 +181,29 @@ fn check_backend(backend: &Backend) -> Result<()> {
     require(is_stream || backend.proxy_protocol == ProxyProtocol::None, ".proxy_protocol", message)
 }
 
+fn check_target_tls(tls: &BackendTls) -> Result<()> {
+    let is_name = |name: &str| is_domain(name) || name.parse::<IpAddr>().is_ok();
+    let message = "write a host name without a port or wildcard";
+    require(tls.server_name.as_deref().is_none_or(is_name), ".tls.server_name", message)?;
+    if tls.insecure_skip_verify {
+        let message = "a CA certificate has no effect while verification is skipped";
+        return require(tls.ca_certificate.is_none(), ".tls.ca_certificate", message);
+    }
+    if tls.server_name.is_none() && tls.ca_certificate.is_none() {
+        let message = "verifying the targets needs their server name or their CA certificate";
+        return Err(Error::invalid(".tls.server_name", message)
+            .hint("add --target-server-name NAME or --target-ca FILE"));
+    }
+    Ok(())
+}
+
 /// Parses an address or a prefix in CIDR notation into the address and the prefix length.
 pub fn parse_source(text: &str) -> Option<(IpAddr, u8)> {
     let (address, length) = text.split_once('/').map_or((text, None), |(a, b)| (a, Some(b)));
     let address: IpAddr = address.parse().ok()?;
     let bits = if address.is_ipv4() { 32 } else { 128 };
     let length = length.map_or(Some(bits), |length| length.parse().ok())?;
-    (length <= bits).then_some((address, length))
+    (length <= bits).then(|| canonical_prefix(address, length))
 }
 
 fn check_source(field: &str, text: &str) -> Result<()> {
@@ -198,6 +228,13 @@ fn is_token(text: &str) -> bool {
 
 fn is_domain(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(is_token)
+}
+
+fn is_host(text: &str) -> bool {
+    match text.split_once(':') {
+        Some((name, port)) => is_domain(name) && port.parse::<u16>().is_ok() && is_token(port),
+        None => is_domain(text),
+    }
 }
 
 fn unknown_backend() -> Error {
@@ -248,6 +285,21 @@ mod tests {
     }
 
     #[test]
+    fn tls_to_targets_needs_something_to_verify() {
+        let field = |tls: Value| {
+            let backend = json!({"name": "web", "labels": {"a": "b"}, "port": 443, "tls": tls});
+            invalid_field("/backends/0", backend).unwrap_or_default()
+        };
+        assert_eq!(field(json!({"server_name": "shop.example"})), "");
+        assert_eq!(field(json!({"insecure_skip_verify": true})), "");
+        for tls in [json!({}), json!({"server_name": "*.example"})] {
+            assert_eq!(field(tls), "spec.backends[0].tls.server_name");
+        }
+        let both = json!({"insecure_skip_verify": true, "ca_certificate": "text"});
+        assert_eq!(field(both), "spec.backends[0].tls.ca_certificate");
+    }
+
+    #[test]
     fn errors_name_the_invalid_field() {
         assert_eq!(invalid_field("/allow", json!(["10.0.0.0/8", "2001:db8::1"])), None);
         let http = json!({"protocol": "http", "port": 80});
@@ -260,6 +312,7 @@ mod tests {
             ("/backends/0/labels", json!({}), "backends[0].labels"),
             ("/backends/0/health/path", json!("/a\r\nb: c"), "backends[0].health.path"),
             ("/backends/0/health/interval", json!(0), "backends[0].health.interval"),
+            ("/backends/0/health", json!({"host": "a\r\nb: c"}), "backends[0].health.host"),
             ("/routes/0/host", json!("example.com:80"), "routes[0].host"),
             ("/routes/0/backend", json!("other"), "routes[0].backend"),
             ("/routes/0/headers", json!({"a b": "c"}), "routes[0].headers"),

@@ -34,6 +34,7 @@ pub struct LoadBalancerSpec {
     pub node: Option<Name>,
     /// The node's address to listen on; all its IPv4 addresses by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::network::address::canonical_option")]
     #[schema(value_type = Option<String>, example = "192.0.2.10")]
     pub address: Option<IpAddr>,
     /// A floating IP to listen on instead. Unless `node` is set, the proxy and the address move to
@@ -54,6 +55,11 @@ pub struct LoadBalancerSpec {
     #[serde(default)]
     #[schema(max_items = 256)]
     pub allow: Vec<String>,
+    /// Addresses and prefixes of HTTP proxies in front of this one. Their `X-Forwarded-For` and
+    /// `X-Forwarded-Proto` headers describe the client, to whom limits and bans then apply.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub xff_trusted_cidrs: Vec<String>,
     /// Keeps the most recent requests and connections in memory.
     #[serde(default = "enabled")]
     pub access_log: bool,
@@ -105,7 +111,7 @@ pub struct Listener {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ListenerProtocol {
-    /// HTTP/1.1, WebSocket, and HTTP/2 with prior knowledge.
+    /// HTTP/1.1 with upgrades such as WebSocket, and HTTP/2 with prior knowledge.
     Http,
     /// The same over TLS, which the proxy terminates.
     Https,
@@ -139,6 +145,9 @@ pub struct Backend {
     pub port: u16,
     #[serde(default)]
     pub protocol: BackendProtocol,
+    /// Encrypts the connections to the targets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<BackendTls>,
     /// The network over which targets are reached; that of their first NIC by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Name>,
@@ -213,13 +222,29 @@ impl Backend {
     }
 }
 
+/// How the certificates of a backend's targets are verified.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[schema(as = BalancerBackendTls)]
+pub struct BackendTls {
+    /// The name that is sent in the handshake (SNI), and that each certificate must have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server_name: Option<String>,
+    /// The trusted authorities, or the targets' own certificates, in PEM. By default the node's
+    /// authorities are trusted, and `server_name` is required.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_certificate: Option<String>,
+    /// Accepts any certificate.
+    pub insecure_skip_verify: bool,
+}
+
 /// The protocol that the targets speak.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BackendProtocol {
     #[default]
     Http,
-    /// HTTP/2 without TLS, as gRPC servers use it.
+    /// HTTP/2, as gRPC servers use it.
     Http2,
     Tcp,
     Udp,
@@ -258,6 +283,10 @@ pub struct HealthCheck {
     pub kind: CheckKind,
     /// The path of HTTP checks.
     pub path: String,
+    /// The `Host` header of HTTP checks; by default the backend's TLS server name, or else the
+    /// target's address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     /// Defaults to the backend's port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
@@ -271,8 +300,16 @@ pub struct HealthCheck {
 
 impl Default for HealthCheck {
     fn default() -> Self {
-        let (interval, timeout, path) = (Seconds(2), Seconds(2), "/".to_owned());
-        Self { kind: CheckKind::Auto, path, port: None, interval, timeout, rise: 2, fall: 3 }
+        Self {
+            kind: CheckKind::Auto,
+            path: "/".to_owned(),
+            host: None,
+            port: None,
+            interval: Seconds(2),
+            timeout: Seconds(2),
+            rise: 2,
+            fall: 3,
+        }
     }
 }
 
@@ -327,7 +364,7 @@ fn found() -> u16 {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = BalancerCertificate)]
 pub struct Certificate {
-    /// The certificate and its intermediates, in PEM.
+    /// The certificate and its intermediates, in PEM and in any order.
     pub chain: String,
     /// The private key, in PEM.
     pub key: Secret,

@@ -64,15 +64,18 @@ pub struct AccessLogEntry {
     pub sequence: u64,
     pub time: Time,
     pub client: String,
-    /// The HTTP method, `TCP` or `UDP`.
+    /// The HTTP method, `TCP` or `UDP`; empty for a rejection outside of a valid request.
     pub method: String,
     pub host: String,
     /// Without the query, which may hold secrets.
     pub path: String,
-    /// 0 for TCP and UDP.
+    /// 0 without an HTTP response.
     pub status: u16,
     /// The VM that served it; empty if none did.
     pub vm: String,
     pub sent_bytes: u64,
     pub duration_us: u64,
+    /// Why the flood protection rejected it. At most 10 rejections per second are logged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejection_reason: Option<String>,
 }

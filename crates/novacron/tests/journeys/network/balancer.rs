@@ -1,5 +1,6 @@
 //! Load balancers with real guests. All clients and floods run in the tests' own namespaces.
 
+mod certificate_files;
 mod certificates;
 mod client;
 mod failures;

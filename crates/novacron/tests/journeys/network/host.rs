@@ -116,6 +116,21 @@ fn the_mtu_follows_the_link() {
 }
 
 #[test]
+fn the_name_of_a_vm_does_not_change_its_lease() {
+    let mut host = Host::start("10.89.0.2", "");
+    host.create_network("10.10.0.0/24");
+    let script = host.cluster.dir.path().join("print-lease");
+    fs::write(&script, "#!/bin/sh\necho \"$hostname $lease\"\n").unwrap();
+    let lease = format!("chmod +x {0}; busybox udhcpc -fnq -s {0}", script.display());
+    for name in ["web", "101", "5m", "ignore", "infinite", "01-aa-bb-cc-dd-ee-ff"] {
+        host.daemon.run(&words(&format!("create {name} --cpus 1 --memory 32MiB --network app")));
+        let guest = host.cluster.lab().stand_in("default", name).unwrap();
+        let printed = guest.netns.run(&lease).unwrap();
+        assert!(printed.contains(&format!("{name} 3600\n")), "{name}: {printed}");
+    }
+}
+
+#[test]
 fn a_dropping_firewall_is_named_until_the_commands_of_doctor_are_run() {
     let firewall = "nft 'add table inet own; add chain inet own routed { type filter hook forward priority 0; policy drop; }'";
     let mut host = Host::start("10.89.0.2", firewall);

@@ -1,10 +1,13 @@
 //! The accounting of one request, from its head until the end of its response.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Instant;
 
 use super::Session;
+use super::forwarded::Forwarded;
 use crate::server::connection::Phase;
+use crate::server::limits::Violation;
 use crate::server::statistics::Record;
 use crate::server::target::Lease;
 
@@ -21,15 +24,37 @@ pub(super) struct Exchange {
     pub status: Option<u16>,
     pub lease: Option<Lease>,
     pub sent_bytes: u64,
+    pub forwarded: Option<Forwarded>,
+    /// Why the request was rejected.
+    pub violation: Option<Violation>,
 }
 
 impl Exchange {
     pub fn begin(session: Rc<Session>) -> Self {
         let connection = &session.connection;
         connection.requests.set(connection.requests.get() + 1);
+        connection.bytes_since_request.set(0);
         connection.enter(Phase::Http);
-        let (started, request) = (Instant::now(), String::new());
-        Self { session, started, request, status: None, lease: None, sent_bytes: 0 }
+        Self {
+            session,
+            started: Instant::now(),
+            request: String::new(),
+            status: None,
+            lease: None,
+            sent_bytes: 0,
+            forwarded: None,
+            violation: None,
+        }
+    }
+
+    pub fn client(&self) -> IpAddr {
+        let peer = self.session.connection.client.get().ip();
+        self.forwarded.map_or(peer, |forwarded| forwarded.client)
+    }
+
+    /// Whether the client has used HTTPS.
+    pub fn is_secure(&self) -> bool {
+        self.forwarded.and_then(|forwarded| forwarded.is_secure).unwrap_or(self.session.is_secure)
     }
 
     /// Copies what the access log needs, so that it does not keep the request's buffer alive.
@@ -52,16 +77,21 @@ impl Drop for Exchange {
         let (statistics, status) =
             (&connection.server.statistics, self.status.unwrap_or(CLIENT_CLOSED));
         statistics.count_response(status, duration);
+        if let Some(violation) = self.violation {
+            statistics.count_rejection(violation);
+        }
         if !self.request.is_empty() {
-            statistics.append(Record {
-                client: connection.client.get().ip(),
+            let record = Record {
+                client: self.client(),
                 request: std::mem::take(&mut self.request),
                 status,
                 target: self.lease.as_ref().map(|lease| lease.0.name.borrow().clone()),
                 sent_bytes: self.sent_bytes,
                 started: self.started,
                 duration,
-            });
+                violation: self.violation,
+            };
+            statistics.append(record, connection.server.millis_at(self.started + duration));
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,9 +16,10 @@ use tokio::time::timeout;
 
 use super::body::{Content, RequestBody, ResponseBody, Upload};
 use super::exchange::Exchange;
+use super::forwarded::Forwarded;
+use super::headers;
 use super::routing::{self, Action};
 use super::upstream::{self, Http1, Http2, SendError};
-use super::{Session, headers};
 use crate::config::{self, BackendProtocol};
 use crate::server::backend::{Backend, Choice, Unavailable};
 use crate::server::limits::Violation;
@@ -79,7 +81,7 @@ pub(super) fn handle(mut exchange: Exchange, request: Request<Incoming>) -> Resp
     let version = head.version;
     match admit(&mut exchange, &mut head) {
         Action::Forward(backend) => {
-            let prepared = prepare(&exchange.session, backend, head, body);
+            let prepared = prepare(&exchange, backend, head, body);
             Box::pin(async move {
                 let result = forward(&mut exchange, prepared).await;
                 Ok(finish(exchange, result.unwrap_or_else(Failure::response), version))
@@ -114,24 +116,43 @@ fn finish(
 
 fn admit(exchange: &mut Exchange, head: &mut Parts) -> Action {
     let session = exchange.session.clone();
-    let (connection, server) = (&session.connection, &session.connection.server);
-    let (settings, checked) = (server.settings.borrow(), headers::normalize(head));
+    let settings = session.connection.server.settings.borrow();
+    let checked = headers::normalize(head);
     if settings.access_log {
         let host = if checked.is_ok() { headers::host(&head.headers) } else { "" };
         exchange.describe(head.method.as_str(), host, head.uri.path());
     }
-    if let Err(reason) = checked {
-        connection.strike(Violation::Malformed);
-        return Action::Respond(StatusCode::BAD_REQUEST, reason.to_owned());
+    let peer = session.connection.client.get().ip();
+    exchange.forwarded = Forwarded::read(&head.headers, peer, &settings.xff_trusted_cidrs);
+    let Err(violation) = check_limits(exchange, checked.is_err()) else {
+        return routing::route(&settings, exchange, head);
+    };
+    exchange.violation = Some(violation);
+    let (status, reason) = match (violation, checked) {
+        (Violation::Blocked, _) => (StatusCode::FORBIDDEN, "the client's address is blocked"),
+        (_, Err(reason)) => (StatusCode::BAD_REQUEST, reason),
+        _ => (StatusCode::TOO_MANY_REQUESTS, "the request rate limit is exceeded"),
+    };
+    Action::Respond(status, reason.to_owned())
+}
+
+/// Counts a request against its client, which a trusted proxy may have named.
+fn check_limits(exchange: &Exchange, is_malformed: bool) -> Result<(), Violation> {
+    let connection = &exchange.session.connection;
+    let limiter = &connection.server.limiter;
+    let client = exchange.client();
+    let now = connection.server.millis_at(exchange.started);
+    let forwarded_permit = exchange.forwarded.map(|_| limiter.track(client)).transpose()?;
+    let own_permit = connection.permit.borrow();
+    let permit = forwarded_permit.as_ref().or(own_permit.as_ref());
+    if is_malformed {
+        if let Some(permit) = permit {
+            limiter.strike(client, permit, Violation::Malformed, now);
+        }
+        return Err(Violation::Malformed);
     }
-    let (client, now) = (connection.client.get().ip(), server.millis_at(exchange.started));
-    let permit = connection.permit.borrow();
-    if permit.as_ref().is_some_and(|it| !server.limiter.admit_request(Some(client), it, now)) {
-        server.statistics.count_rejection(Violation::RequestRate);
-        let reason = "the request rate limit is exceeded".to_owned();
-        return Action::Respond(StatusCode::TOO_MANY_REQUESTS, reason);
-    }
-    routing::route(&settings, &session, head)
+    let is_admitted = permit.is_none_or(|permit| limiter.admit_request(Some(client), permit, now));
+    if is_admitted { Ok(()) } else { Err(Violation::RequestRate) }
 }
 
 fn respond(action: Action) -> Response<Content> {
@@ -154,15 +175,10 @@ struct Prepared {
     config: Rc<config::Backend>,
     /// The target hash in the client's cookie.
     sticky: Option<u64>,
-    is_websocket: bool,
+    is_upgrade: bool,
 }
 
-fn prepare(
-    session: &Rc<Session>,
-    backend: Rc<Backend>,
-    mut head: Parts,
-    body: Incoming,
-) -> Prepared {
+fn prepare(exchange: &Exchange, backend: Rc<Backend>, mut head: Parts, body: Incoming) -> Prepared {
     let config = backend.config();
     let is_http2 = config.protocol == BackendProtocol::Http2;
     let is_grpc = is_http2
@@ -172,17 +188,17 @@ fn prepare(
             .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
     let cookie = config.sticky_cookie.as_deref();
     let sticky = cookie.and_then(|cookie| headers::sticky_target(&head.headers, cookie));
-    let is_websocket =
-        headers::prepare_request(&mut head, session, !body.is_end_stream(), is_http2);
-    let request = Box::new(Request::from_parts(head, RequestBody::new(body, session, is_grpc)));
-    Prepared { request, backend, config, sticky, is_websocket }
+    let is_upgrade = headers::prepare_request(&mut head, exchange, !body.is_end_stream(), &config);
+    let body = RequestBody::new(body, &exchange.session, is_grpc);
+    let request = Box::new(Request::from_parts(head, body));
+    Prepared { request, backend, config, sticky, is_upgrade }
 }
 
 async fn forward(
     exchange: &mut Exchange,
     prepared: Prepared,
 ) -> Result<Response<Content>, Failure> {
-    let Prepared { request, backend, config, sticky, is_websocket } = prepared;
+    let Prepared { request, backend, config, sticky, is_upgrade } = prepared;
     let mut response = send_with_retries(exchange, &backend, &config, request, sticky).await?;
     let (session, cookie) = (&exchange.session, config.sticky_cookie.as_deref());
     let Some(Lease(target)) = &exchange.lease else { return Err(Failure::Response) };
@@ -192,18 +208,26 @@ async fn forward(
         target.failures.set(0);
     }
     if let Some(cookie) = cookie.filter(|_| sticky != Some(target.hash)) {
-        headers::set_sticky_target(response.headers_mut(), cookie, target.hash, session.is_secure);
+        headers::set_sticky_target(
+            response.headers_mut(),
+            cookie,
+            target.hash,
+            exchange.is_secure(),
+        );
     }
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         headers::prepare_response(response.headers_mut());
         return Ok(response);
     }
     let content = std::mem::replace(response.body_mut(), Content::Local(None));
-    let (Content::Http1 { connection: Some(connection), .. }, true) = (content, is_websocket)
-    else {
+    let (Content::Http1 { connection: Some(connection), .. }, true) = (content, is_upgrade) else {
         return Err(Failure::Response);
     };
     let socket = Box::pin(connection.into_upgraded()).await.ok_or(Failure::Response)?;
+    // The rest of a body would reach the target as bytes of the new protocol.
+    if session.is_mid_body.get() || session.open_bodies.get() > 0 {
+        return Err(Failure::Response);
+    }
     session.upgraded.replace(Some((socket, Lease::new(target.clone()))));
     Ok(response)
 }
@@ -218,7 +242,8 @@ async fn send_with_retries(
     sticky: Option<u64>,
 ) -> Result<Response<Content>, Failure> {
     let session = exchange.session.clone();
-    let (server, client) = (&session.connection.server, session.connection.client.get().ip());
+    let server = &session.connection.server;
+    let client = exchange.client();
     let (mut tried, mut stale, mut now) = (Vec::new(), 0, server.millis_at(exchange.started));
     loop {
         exchange.lease = None;
@@ -232,7 +257,7 @@ async fn send_with_retries(
         };
         let target = exchange.lease.insert(lease).0.clone();
         let Failed { failure, retry, is_stale } =
-            match attempt(&session, config, &target, request, now).await {
+            match attempt(exchange, backend, config, &target, request, now).await {
                 Ok(response) => return Ok(response),
                 Err(failed) => *failed,
             };
@@ -265,7 +290,8 @@ enum Upstream {
 }
 
 async fn attempt(
-    session: &Session,
+    exchange: &Exchange,
+    backend: &Backend,
     config: &config::Backend,
     target: &Target,
     request: Outgoing,
@@ -280,7 +306,7 @@ async fn attempt(
     let is_reused = reused.is_some();
     let mut upstream = match reused {
         Some(upstream) => upstream,
-        None => match Box::pin(connect(session, config, target)).await {
+        None => match Box::pin(connect(exchange, backend, config, target)).await {
             Ok(upstream) => upstream,
             Err(failure) => {
                 return Err(Box::new(Failed { failure, retry: Some(request), is_stale: false }));
@@ -340,14 +366,16 @@ fn copy_head(request: &Request<RequestBody>) -> Outgoing {
 }
 
 async fn connect(
-    session: &Session,
+    exchange: &Exchange,
+    backend: &Backend,
     config: &config::Backend,
     target: &Target,
 ) -> Result<Upstream, Failure> {
-    let client = session.connection.client.get();
+    let session = &exchange.session;
+    let client = SocketAddr::new(exchange.client(), session.connection.client.get().port());
     let preamble = proxy_protocol::header(config.proxy_protocol, client, session.local);
     let connected = timeout(Duration::from_secs(config.connect_timeout), async {
-        let stream = target.connect(None, &preamble).await?;
+        let stream = target.connect(None, &preamble, backend.tls().as_deref()).await?;
         if config.protocol == BackendProtocol::Http2 {
             let sender = upstream::http2_handshake(stream).await?;
             target.pool.http2.replace(Some(sender.clone()));

@@ -8,10 +8,11 @@ use http::request::Parts;
 use http::uri::{PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, Version};
 
-use super::Session;
+use super::exchange::Exchange;
+use crate::config::{Backend, BackendProtocol};
 
-static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(super) static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// Rejects a request that two servers could read differently. Afterwards `Host` is the only source
 /// of the request's host.
@@ -98,34 +99,53 @@ fn is_forwarding_header(name: &HeaderName) -> bool {
     text.starts_with("x-forwarded-") || text == "x-real-ip"
 }
 
-/// Turns a client's request into the one for a target. Returns whether it asks for a WebSocket.
+/// Whether an `Upgrade` header may reach a target. Another version of HTTP, also inside TLS, would
+/// take later requests past the routes and limits.
+fn is_allowed_upgrade(value: &HeaderValue) -> bool {
+    let is_allowed = |protocol: &str| {
+        let name = protocol.split('/').next().unwrap_or_default().trim();
+        let is_http =
+            ["h2", "h2c", "http", "tls"].iter().any(|http| name.eq_ignore_ascii_case(http));
+        let is_token =
+            name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.+".contains(&byte));
+        !name.is_empty() && is_token && !is_http
+    };
+    value.to_str().is_ok_and(|protocols| protocols.split(',').all(is_allowed))
+}
+
+/// Turns a client's request into the one for a target. Returns whether it asks for an upgrade.
 pub(super) fn prepare_request(
     head: &mut Parts,
-    session: &Session,
+    exchange: &Exchange,
     has_body: bool,
-    http2: bool,
+    backend: &Backend,
 ) -> bool {
+    let session = &exchange.session;
+    let is_http2 = backend.protocol == BackendProtocol::Http2;
     let headers = &mut head.headers;
-    let (mut is_websocket, mut wants_trailers) = (false, false);
+    let mut upgrade = None;
+    let mut wants_trailers = false;
     for (name, value) in &*headers {
         match *name {
-            // Other protocols, such as h2c, would take later requests past the routes and limits.
-            UPGRADE => is_websocket = value.as_bytes().eq_ignore_ascii_case(b"websocket"),
+            UPGRADE => upgrade = Some(value.clone()),
             TE => wants_trailers = value.to_str().is_ok_and(|value| value.contains("trailers")),
             _ => {}
         }
     }
-    is_websocket &= head.version == Version::HTTP_11 && !http2 && !has_body;
+    let can_upgrade = head.version == Version::HTTP_11 && !is_http2;
+    let upgrade = upgrade.filter(|protocols| can_upgrade && is_allowed_upgrade(protocols));
+    let is_upgrade = upgrade.is_some();
     remove_hop_by_hop(headers, is_forwarding_header);
-    if is_websocket {
+    if let Some(protocols) = upgrade {
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-        headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+        headers.insert(UPGRADE, protocols);
     }
     if wants_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
-    let scheme = if session.is_secure { "https" } else { "http" };
-    headers.insert(&FORWARDED_FOR, session.forwarded_for.clone());
+    let scheme = if exchange.is_secure() { "https" } else { "http" };
+    let client = exchange.forwarded.and_then(|named| named.client.to_string().try_into().ok());
+    headers.insert(&FORWARDED_FOR, client.unwrap_or_else(|| session.forwarded_for.clone()));
     headers.insert(&FORWARDED_PROTO, HeaderValue::from_static(scheme));
     if head.version == Version::HTTP_10
         && !headers.contains_key(HOST)
@@ -133,13 +153,13 @@ pub(super) fn prepare_request(
     {
         headers.insert(HOST, host);
     }
-    if http2 {
-        address_for_http2(head);
+    if is_http2 {
+        address_for_http2(head, if backend.tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP });
     } else {
         address_for_http1(head, has_body);
     }
     head.extensions.clear();
-    is_websocket
+    is_upgrade
 }
 
 fn address_for_http1(head: &mut Parts, has_body: bool) {
@@ -161,9 +181,9 @@ fn address_for_http1(head: &mut Parts, has_body: bool) {
     head.version = Version::HTTP_11;
 }
 
-fn address_for_http2(head: &mut Parts) {
+fn address_for_http2(head: &mut Parts, scheme: Scheme) {
     let host = head.headers.remove(HOST).filter(|host| !host.is_empty());
-    let builder = Uri::builder().scheme(Scheme::HTTP).path_and_query(path_and_query(&head.uri));
+    let builder = Uri::builder().scheme(scheme).path_and_query(path_and_query(&head.uri));
     let authority = host.as_ref().map_or(&b"localhost"[..], HeaderValue::as_bytes);
     if let Ok(uri) = builder.authority(authority).build() {
         head.uri = uri;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use http::request::Parts;
 use http::{Method, StatusCode};
 
-use super::Session;
+use super::exchange::Exchange;
 use super::headers::{host, path_and_query};
 use crate::config::{BackendProtocol, Route};
 use crate::server::backend::Backend;
@@ -19,7 +19,7 @@ pub(super) enum Action {
     Respond(StatusCode, String),
 }
 
-pub(super) fn route(settings: &Settings, session: &Session, head: &Parts) -> Action {
+pub(super) fn route(settings: &Settings, exchange: &Exchange, head: &Parts) -> Action {
     if head.method == Method::CONNECT {
         return Action::Respond(
             StatusCode::METHOD_NOT_ALLOWED,
@@ -30,8 +30,9 @@ pub(super) fn route(settings: &Settings, session: &Session, head: &Parts) -> Act
     if let Some(response) = token.and_then(|token| settings.challenges.get(token)) {
         return Action::Respond(StatusCode::OK, response.clone());
     }
-    let listener = &session.connection.listener;
-    if let Some(port) = settings.https_port.filter(|_| listener.config.borrow().redirect_https) {
+    let listener = &exchange.session.connection.listener;
+    let is_redirected = listener.config.borrow().redirect_https && !exchange.is_secure();
+    if let Some(port) = settings.https_port.filter(|_| is_redirected) {
         let port = if port == 443 { String::new() } else { format!(":{port}") };
         let location =
             format!("https://{}{port}{}", host(&head.headers), path_and_query(&head.uri));

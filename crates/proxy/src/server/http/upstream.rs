@@ -12,12 +12,12 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 use super::batch::Batched;
 use super::body::RequestBody;
 use super::{HEAD_MAX, LocalExecutor};
 use crate::server::stream::Rewind;
+use crate::server::target_stream::TargetStream;
 
 /// How long after the start of its last request a connection may be reused, in milliseconds. Common
 /// servers close idle connections after 5 s or more, and a request that races with that is lost.
@@ -29,9 +29,19 @@ pub(in crate::server) type SendError = TrySendError<Request<RequestBody>>;
 
 /// A socket whose failed writes never complete. A target may respond and close before it has read
 /// the whole request; the read side then delivers that response, or the error.
-struct TargetStream(TcpStream);
+struct Http1Stream(TargetStream);
 
-impl AsyncRead for TargetStream {
+fn pending_if_closed<T>(result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset};
+    match result {
+        Poll::Ready(Err(error)) if matches!(error.kind(), BrokenPipe | ConnectionReset) => {
+            Poll::Pending
+        }
+        result => result,
+    }
+}
+
+impl AsyncRead for Http1Stream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -41,23 +51,17 @@ impl AsyncRead for TargetStream {
     }
 }
 
-impl AsyncWrite for TargetStream {
+impl AsyncWrite for Http1Stream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        use io::ErrorKind::{BrokenPipe, ConnectionReset};
-        match Pin::new(&mut self.0).poll_write(context, bytes) {
-            Poll::Ready(Err(error)) if matches!(error.kind(), BrokenPipe | ConnectionReset) => {
-                Poll::Pending
-            }
-            result => result,
-        }
+        pending_if_closed(Pin::new(&mut self.0).poll_write(context, bytes))
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        pending_if_closed(Pin::new(&mut self.0).poll_flush(context))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -85,21 +89,21 @@ impl Wake for WaitingTask {
 /// An HTTP/1 connection. It has no task of its own: the request that uses it drives it.
 pub(in crate::server) struct Http1 {
     sender: http1::SendRequest<RequestBody>,
-    connection: Option<http1::Connection<TokioIo<Batched<TargetStream>>, RequestBody>>,
+    connection: Option<http1::Connection<TokioIo<Batched<Http1Stream>>, RequestBody>>,
     task: Arc<WaitingTask>,
     /// Wakes `task`.
     waker: Waker,
     /// The socket, once HTTP has ended on it.
-    released: Option<Rewind<Batched<TargetStream>>>,
+    released: Option<Rewind<Batched<Http1Stream>>>,
     /// It belongs to one client, because it began with a PROXY protocol header.
     pub is_private: bool,
 }
 
 impl Http1 {
-    pub async fn handshake(stream: TcpStream) -> io::Result<Box<Self>> {
+    pub async fn handshake(stream: TargetStream) -> io::Result<Box<Self>> {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(HEAD_MAX as usize).writev(false);
-        let handshake = builder.handshake(TokioIo::new(Batched::new(TargetStream(stream))));
+        let handshake = builder.handshake(TokioIo::new(Batched::new(Http1Stream(stream))));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         let task = Arc::new(WaitingTask::default());
         Ok(Box::new(Self {
@@ -149,7 +153,7 @@ impl Http1 {
     }
 
     /// The socket, after a response that has switched protocols.
-    pub(super) async fn into_upgraded(mut self: Box<Self>) -> Option<Rewind<TcpStream>> {
+    pub(super) async fn into_upgraded(mut self: Box<Self>) -> Option<Rewind<TargetStream>> {
         let released = poll_fn(|context| {
             self.drive(context);
             if self.connection.is_none() {
@@ -170,7 +174,7 @@ impl Http1 {
 }
 
 /// Starts an HTTP/2 connection. It ends when its last sender and request are dropped.
-pub(in crate::server) async fn http2_handshake(stream: TcpStream) -> io::Result<Http2> {
+pub(in crate::server) async fn http2_handshake(stream: TargetStream) -> io::Result<Http2> {
     let mut builder = http2::Builder::new(LocalExecutor);
     // All clients share the connection, so stalled streams must not use up its window.
     builder.initial_stream_window_size(super::HTTP2_STREAM_WINDOW);

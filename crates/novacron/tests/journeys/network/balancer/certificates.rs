@@ -1,7 +1,8 @@
 //! TLS on a worker, with an uploaded certificate and one that pebble issues and renews.
 
+use std::fs::File;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Child;
 
 use novacron_lab::Lab;
 use serde_json::json;
@@ -34,6 +35,7 @@ fn start_pebble(lab: &Lab, directory: &Path) -> [Server; 2] {
     let config = json!({"pebble": {
         "listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
         "certificate": "localhost.pem", "privateKey": "localhost.key",
+        "domainBlocklist": ["refused.test"],
         "httpPort": 8080, "tlsPort": 1, "certificateValidityPeriod": 90,
     }});
     std::fs::write(directory.join("pebble.json"), config.to_string()).unwrap();
@@ -44,7 +46,8 @@ fn start_pebble(lab: &Lab, directory: &Path) -> [Server; 2] {
     ];
     let servers = servers.map(|line| {
         let mut command = lab.exec("w").unwrap();
-        command.args(words(line)).current_dir(directory).stdout(Stdio::null());
+        let log = File::options().create(true).append(true).open(directory.join("pebble.log"));
+        command.args(words(line)).current_dir(directory).stdout(log.unwrap());
         Server(command.spawn().unwrap())
     });
     let (path, url) = (directory.display(), "https://localhost:15000/roots/0");
@@ -71,7 +74,16 @@ fn a_worker_terminates_tls_with_uploaded_and_renewed_certificates() {
     eventually("the worker", || api.cli(&words("node show w")).status.success());
     write_certificate(&directory, "own.test");
     let tls = format!("--certificate {path}/own.test.pem --key {path}/own.test.key");
-    api.run(&words(&format!("{CREATE} --listen https:8443 --node w {tls} --acme shop.test")));
+    let refused = "lb create refused --listen http:81 --target-label a=b --node w";
+    api.run(&words(&format!("{refused} --acme refused.test")));
+    api.until(&words("lb show refused"), "a refused order", |balancer| {
+        balancer["status"]["proxy"]["acme_error"]
+            .as_str()
+            .is_some_and(|error| error.contains("next attempt"))
+    });
+    api.run(&words("lb delete refused --yes"));
+    let acme = "--acme shop.test --acme-email ops@example.com";
+    api.run(&words(&format!("{CREATE} --listen https:8443 --node w {tls} {acme}")));
 
     let request = |name: &str, root: &str| {
         let target = format!("--resolve {name}:8443:127.0.0.1 https://{name}:8443/");
@@ -83,7 +95,11 @@ fn a_worker_terminates_tls_with_uploaded_and_renewed_certificates() {
     let first = request("shop.test", "root.pem").unwrap();
     eventually("its renewal", || request("shop.test", "root.pem").unwrap() != first);
     assert_eq!(api.run(&["events"]).matches("has a new certificate for shop.test").count(), 2);
-    let shown = api.run(&words("-o json lb show shop"));
+    let log = std::fs::read_to_string(directory.join("pebble.log")).unwrap();
+    assert_eq!(log.matches("accounts in memory").count(), 1, "{log}");
+    let shown = ["lb show shop", "project show default"]
+        .map(|line| api.json(&words(line)).to_string())
+        .concat();
     assert!(!shown.contains("PRIVATE KEY") && !shown.contains("sealed"), "{shown}");
     assert!(api.json(&words("lb traffic shop"))["requests"].as_u64().unwrap() > 2);
 }

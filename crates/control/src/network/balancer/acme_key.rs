@@ -1,0 +1,37 @@
+//! Gives all load balancers of a project the same ACME account key.
+//!
+//! Planners have no randomness, so a node proposes the key, and the project keeps the first one.
+//! It is stored before any server sees it.
+
+use novacron_model::network::balancer::{ACME_KEY, AcmeKey, PROPOSED_ACME_KEY};
+use novacron_model::{Project, Result, key};
+use novacron_store::{Key, Txn, object};
+
+use super::plan::Context;
+use crate::admission::require_unchanged_record;
+
+pub(super) fn share(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
+    let Context { state, key, balancer, .. } = *context;
+    let proposal_key = key::section(key, PROPOSED_ACME_KEY);
+    if balancer.spec.acme.is_none() || state.get(&key::section(key, ACME_KEY)).is_some() {
+        return Ok(());
+    }
+    let project_key = key::object::<Project>(None, context.project.name.as_str());
+    let proposal = state.read::<AcmeKey>(&proposal_key)?;
+    let shared = match (object::section::<AcmeKey>(state, &project_key, ACME_KEY)?, proposal) {
+        (Some(shared), _) => shared,
+        (None, Some(proposal)) => {
+            object::put_section(txn, state, &project_key, ACME_KEY, &proposal, Vec::new())?;
+            proposal
+        }
+        (None, None) => return Ok(()),
+    };
+    require_unchanged_record(txn, state, &project_key);
+    require_unchanged_record(txn, state, &key::section(&project_key, ACME_KEY));
+    // A node that has not seen the key yet must not leave a proposal behind.
+    require_unchanged_record(txn, state, &proposal_key);
+    if state.get(&proposal_key).is_some() {
+        txn.deletes.push(Key::from(proposal_key));
+    }
+    object::put_section(txn, state, key, ACME_KEY, &shared, Vec::new())
+}
