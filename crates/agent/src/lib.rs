@@ -64,6 +64,7 @@ impl Agent {
         node.spawn(cluster::lease::run(node.clone()));
         node.spawn(monitoring::metrics::run(node.clone()));
         node.spawn(network::run(node.clone()));
+        node.spawn(network::guard_ruleset(node.clone()));
         node.spawn(compute::affinity::run(node.clone()));
         network::balancer::start(&node);
         AgentHandle { node }

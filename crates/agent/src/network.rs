@@ -26,6 +26,7 @@ use crate::node::Node;
 use crate::report;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const RESTORE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The kinds that affect the data path. Load balancers have rows of `network::access_row`.
 const WATCHED: [&str; 5] = ["network", "port", "security-group", "floating-ip", "load-balancer"];
 
@@ -65,6 +66,20 @@ pub(crate) async fn run(node: Arc<Node>) {
             is_open = next_change(&mut watches) => if !is_open { return; },
             Some(()) = links.next() => wake_guests(&node),
         }
+    }
+}
+
+/// Restores the node's nftables tables after a firewall reload. It is a task of its own, because
+/// [`run`] may wait for the store.
+pub(crate) async fn guard_ruleset(node: Arc<Node>) {
+    let mut changes = node.config.network.ruleset_changes();
+    while let Some(Some(())) = node.shutdown.run_until_cancelled(changes.next()).await {
+        if let Err(error) = node.config.network.restore_ruleset().await {
+            tracing::warn!(%error, "cannot restore the node's nftables table");
+        }
+        node.proxies.recheck_firewalls();
+        // Two programs that undo each other's changes must not keep a CPU busy.
+        tokio::time::sleep(RESTORE_INTERVAL_MIN).await;
     }
 }
 

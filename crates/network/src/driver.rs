@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
 use async_trait::async_trait;
+use futures::stream::BoxStream;
 use novacron_model::compute::vm::Protocol;
 use novacron_model::network::Cidr;
 use novacron_model::network::port::PortSpec;
@@ -28,6 +29,16 @@ pub trait NetworkDriver: Send + Sync + 'static {
     /// Makes the data path match `desired`, and removes networks that it does not list. Idempotent.
     /// With `repair`, it also rewrites the parts that it believes to be current.
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures;
+
+    /// Yields soon after any program has changed one of NovaCron's nftables tables on the host.
+    fn ruleset_changes(&self) -> BoxStream<'static, ()> {
+        Box::pin(futures::stream::pending())
+    }
+
+    /// Restores the host's table of the last [`Self::apply`], if it has been changed or removed.
+    async fn restore_ruleset(&self) -> Result<()> {
+        Ok(())
+    }
 
     /// Tests what the last [`Self::apply`] has set up for managed networks. It takes seconds if
     /// packets are dropped, and sends none off the host. `None` if there is nothing to test.
@@ -154,6 +165,16 @@ pub struct NetworkConfig {
     pub ports: Vec<PortConfig>,
     /// The rules of the security groups of this node's ports.
     pub groups: BTreeMap<Name, Vec<SecurityRule>>,
+    /// The driver fills this in.
+    pub host: HostAddresses,
+}
+
+/// The node's own addresses, which a network's router keeps its guests from.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostAddresses {
+    pub addresses: Vec<Ipv4Addr>,
+    /// The port forwards on those addresses, which guests may use as any other client does.
+    pub forwards: Vec<Translation>,
 }
 
 impl NetworkConfig {
@@ -208,4 +229,7 @@ pub struct PortConfig {
     pub remote: Vec<Ipv4Addr>,
     /// The guest may have TCP connections that this node has not seen.
     pub migrated: bool,
+    /// An earlier NIC of the VM is on a managed network. That one has the default route and the
+    /// floating IPs.
+    pub is_secondary: bool,
 }

@@ -17,11 +17,14 @@
 //! * `port_rules`, `router_rules`, `host_rules`: the rulesets, which `nftables` changes atomically.
 //! * `dnsmasq`: DHCP, router advertisements and DNS.
 //! * `host`: the node's rules, floating IPs and Docker's firewall.
+//! * `connections`: the tracked connections that outlive a change of those rules.
+//! * `ruleset_events`: notices when another program changes them.
 //! * `outbound`, `resolvers`: the other firewalls and the DNS relay.
 //! * `inspection`, `probe`: the test that those work.
 
 mod br_netfilter;
 mod bridged;
+mod connections;
 mod dnsmasq;
 mod host;
 mod host_rules;
@@ -34,6 +37,7 @@ mod probe;
 mod process;
 mod resolvers;
 mod router_rules;
+mod ruleset_events;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -43,11 +47,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
+use futures::stream::BoxStream;
 use novacron_model::network::addressing::RESERVED;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use crate::driver::{Failures, Inspection, NetworkConfig, NetworkDriver, NodeNetworks, Uplink};
+use crate::driver::{
+    Failures, HostAddresses, Inspection, NetworkConfig, NetworkDriver, NodeNetworks, Uplink,
+};
 use crate::namespace::{self, Namespace};
 use host::Host;
 pub(crate) use host::own_addresses;
@@ -94,6 +101,7 @@ impl LinuxNetworks {
             host: Host::new(dir.join("host"), tag, options.guest_user, options.block_loopback),
             outbound: Outbound::new(&dir, options.manage_firewall),
             resolvers: None,
+            addresses: None,
             instances: BTreeMap::new(),
             refused: BTreeSet::new(),
             dir,
@@ -143,6 +151,15 @@ fn is_privileged() -> bool {
     rustix::process::geteuid().is_root() && crate::privileges::missing_privilege().is_none()
 }
 
+/// The node's own addresses outside the reserved blocks, sorted.
+fn unreserved_addresses() -> Result<Vec<Ipv4Addr>> {
+    let mut addresses = own_addresses()?;
+    addresses.retain(|address| !RESERVED.iter().any(|block| block.contains(*address)));
+    addresses.sort_unstable();
+    addresses.dedup();
+    Ok(addresses)
+}
+
 #[async_trait]
 impl NetworkDriver for LinuxNetworks {
     fn check(&self) -> Result<()> {
@@ -150,12 +167,8 @@ impl NetworkDriver for LinuxNetworks {
     }
 
     async fn node_addresses(&self) -> Vec<Ipv4Addr> {
-        let listed = tokio::task::spawn_blocking(own_addresses).await;
-        let mut addresses = listed.ok().and_then(Result::ok).unwrap_or_default();
-        addresses.retain(|address| !RESERVED.iter().any(|block| block.contains(*address)));
-        addresses.sort_unstable();
-        addresses.dedup();
-        addresses
+        let listed = tokio::task::spawn_blocking(unreserved_addresses).await;
+        listed.ok().and_then(Result::ok).unwrap_or_default()
     }
 
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures {
@@ -168,6 +181,24 @@ impl NetworkDriver for LinuxNetworks {
             let networks = uids.into_iter().map(|uid| (uid, error.clone())).collect();
             Failures { host: Some(error), networks }
         })
+    }
+
+    fn ruleset_changes(&self) -> BoxStream<'static, ()> {
+        if !Self::can_filter() {
+            return Box::pin(futures::stream::pending());
+        }
+        ruleset_events::subscribe().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot watch nftables; its rules are repaired periodically");
+            Box::pin(futures::stream::pending())
+        })
+    }
+
+    async fn restore_ruleset(&self) -> Result<()> {
+        let state = Arc::clone(&self.state);
+        let work =
+            move || state.lock().unwrap_or_else(PoisonError::into_inner).host.restore_rules();
+        let restored = tokio::task::spawn_blocking(work).await;
+        restored.map_err(|error| Error::internal(format!("the network driver failed: {error}")))?
     }
 
     async fn inspect(&self) -> Option<Inspection> {
@@ -193,6 +224,8 @@ struct State {
     outbound: Outbound,
     /// Read at each repair, while there are managed networks.
     resolvers: Option<Resolvers>,
+    /// The node's own addresses; read when `resolvers` is.
+    addresses: Option<Vec<Ipv4Addr>>,
     instances: BTreeMap<Uuid, Instance>,
     /// The floating IPs that are not in effect, because they are the node's own addresses.
     refused: BTreeSet<Ipv4Addr>,
@@ -213,6 +246,7 @@ impl State {
             network.overlay().is_some() && self.dir.join(network.uid.to_string()).exists()
         }) || (desired.has_managed_networks
             && LinuxNetworks::check_requirements().is_ok());
+        self.add_host_addresses(&mut desired, repair);
         let desired = &desired;
         let known = self.resolvers.take().filter(|_| !repair);
         self.resolvers =
@@ -239,6 +273,24 @@ impl State {
         failures.host =
             protected.and_then(|()| self.host.apply_addresses(desired, repair)).and(outbound).err();
         failures
+    }
+
+    fn add_host_addresses(&mut self, desired: &mut NodeNetworks, repair: bool) {
+        if !desired.has_managed_networks {
+            self.addresses = None;
+        } else if (repair || self.addresses.is_none())
+            && let Ok(addresses) = unreserved_addresses()
+        {
+            self.addresses = Some(addresses);
+        }
+        let forwards = desired.forwards.iter().filter(|forward| !forward.address.is_loopback());
+        let host = HostAddresses {
+            addresses: self.addresses.clone().unwrap_or_default(),
+            forwards: forwards.copied().collect(),
+        };
+        for network in desired.networks.iter_mut().filter(|network| network.overlay().is_some()) {
+            network.host = host.clone();
+        }
     }
 
     /// A floating IP on one of the node's own addresses would cut the node off. Admission rejects

@@ -5,13 +5,13 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use novacron_model::compute::vm::{Nic, Run, VmState};
 use novacron_model::network::routing::{SEGMENT, UNDERLAY, UnderlayNode};
-use novacron_model::network::{self, ATTACHED_INDEX, NetworkKind, addressing};
+use novacron_model::network::{self, ATTACHED_INDEX, NetworkKind, PORT_VM_INDEX, addressing};
 use novacron_model::tenancy::{organization, project};
 use novacron_model::{
     FloatingIp, Kind, Name, Network, Object, Port, Result, SecurityGroup, Vm, key,
 };
 use novacron_network::driver::{
-    NetworkConfig, NodeNetworks, Overlay, PortConfig, Translation, Uplink,
+    HostAddresses, NetworkConfig, NodeNetworks, Overlay, PortConfig, Translation, Uplink,
 };
 use novacron_store::{Key, Snapshot, object};
 
@@ -149,7 +149,8 @@ impl Builder<'_> {
             let others = binding.nodes().filter(|it| *it != node);
             let remote = others.filter_map(|it| addresses.get(it).copied()).collect();
             let (is_local, migrated) = (binding.nodes().any(|it| it == node), binding.migrated);
-            PortConfig { spec: port.spec, is_local, remote, migrated }
+            let is_secondary = is_local && is_secondary(state, &port);
+            PortConfig { spec: port.spec, is_local, remote, migrated, is_secondary }
         };
         let mut config = NetworkConfig {
             uid: network.meta.uid,
@@ -158,6 +159,7 @@ impl Builder<'_> {
             uplink,
             ports: ports.into_iter().map(config).collect(),
             groups: BTreeMap::new(),
+            host: HostAddresses::default(),
         };
         let names: BTreeSet<Name> =
             config.local_ports().flat_map(|port| port.spec.security_groups.clone()).collect();
@@ -204,6 +206,13 @@ impl Builder<'_> {
             underlay: own.and_then(|own| self.resolved.get(&own.address).copied()),
         }))
     }
+}
+
+fn is_secondary(state: &Snapshot, port: &Object<Port>) -> bool {
+    let is_earlier =
+        |other: &Object<Port>| other.spec.nic < port.spec.nic && other.spec.host_address.is_some();
+    let vm = port.spec.vm_uid.to_string();
+    port.spec.nic > 0 && object::indexed::<Port>(state, PORT_VM_INDEX, &vm).iter().any(is_earlier)
 }
 
 fn translations(floating: &Object<FloatingIp>) -> Vec<Translation> {

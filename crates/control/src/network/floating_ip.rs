@@ -218,7 +218,7 @@ fn claim_address(
 }
 
 /// The addresses that nodes have reported as their own, each with the name of a node that has it.
-pub(super) fn node_addresses(state: &Snapshot) -> BTreeMap<Ipv4Addr, String> {
+pub(crate) fn node_addresses(state: &Snapshot) -> BTreeMap<Ipv4Addr, String> {
     let mut addresses = BTreeMap::new();
     for node in object::list::<Node>(state, None) {
         let reported = node.status.report.iter().flat_map(|report| &report.addresses);

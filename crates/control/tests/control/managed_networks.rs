@@ -218,6 +218,20 @@ fn the_check_blocks_an_outside_client_whose_address_is_in_the_subnet() {
 }
 
 #[test]
+fn the_check_blocks_every_address_of_the_gateway() {
+    let mut world = world();
+    world.create::<Vm>("web", vm(json!({}))).unwrap();
+    let ready = NetworkNode::ready(Name::new("a").unwrap());
+    world.report(&world.key::<Network>("app"), "nodes/a", &ready);
+    world.run();
+    report_address(&mut world, "a", "192.0.2.2");
+    for address in ["192.0.2.2", "::ffff:192.0.2.2"] {
+        assert!(verdict(&world, "web", address, 8080).contains("is blocked"), "{address}");
+    }
+    assert!(verdict(&world, "web", "192.0.2.3", 8080).ends_with("passes"));
+}
+
+#[test]
 fn the_check_names_the_side_that_blocks() {
     let mut world = world();
     let rules = json!({"rules": [{"protocol": "tcp", "port": 5432, "group": "web"}]});

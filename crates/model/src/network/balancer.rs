@@ -39,6 +39,8 @@ pub const PLACEMENT: &str = "placement";
 pub const SELECTION: &str = "selection";
 /// Section with a [`ProxyReport`].
 pub const PROXY: &str = "proxy";
+/// Section with an [`AcceptedSpec`]. The API does not return it.
+pub const ACCEPTED: &str = "accepted";
 /// Section with a [`RefusedSpec`].
 pub const REFUSED: &str = "refused";
 /// Section with an [`IssuedCertificate`]. The API does not return it.
@@ -164,7 +166,7 @@ pub enum LoadBalancerState {
     Degraded,
     /// It listens, but a backend has no healthy target.
     Unavailable,
-    /// The node cannot apply the configuration, and keeps trying.
+    /// The node cannot apply the configuration. It keeps trying only one that has worked before.
     Failed,
 }
 
@@ -215,6 +217,13 @@ pub struct ProxyReport {
     /// Why the kernel does not enforce the deny list; the proxy then enforces it alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firewall_error: Option<String>,
+}
+
+/// The last spec that a node has applied. Writer: the load balancer controller.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AcceptedSpec {
+    pub generation: u64,
+    pub spec: LoadBalancerSpec,
 }
 
 /// A spec that the node could not apply, so that the previous one was restored.

@@ -90,9 +90,10 @@ impl Files {
         });
         // dnsmasq would read a name such as `101` or `ignore` here as a lease time or a keyword. It
         // finds a lease's host name in the hosts file.
-        let leases = network
-            .local_ports()
-            .filter_map(|port| Some(format!("{},{}", port.spec.mac, port.spec.ipv4?)));
+        let leases = network.local_ports().filter_map(|port| {
+            let tag = if port.is_secondary { ",set:secondary" } else { "" };
+            Some(format!("{},{}{tag}", port.spec.mac, port.spec.ipv4?))
+        });
         let (names, leases): (Vec<String>, Vec<String>) = (names.collect(), leases.collect());
         let config = self.config(network, overlay, resolvers);
         let is_reconfigured = update_file(&self.process().config_file(), &config)?;
@@ -139,6 +140,7 @@ impl Files {
              dhcp-range={first},static,{netmask},1h
              dhcp-hostsfile={public}/leases
              dhcp-option-force=option:mtu,{mtu}
+             dhcp-option=tag:secondary,option:router
              dhcp-authoritative
              dhcp-ignore-clid
              dhcp-ignore-names

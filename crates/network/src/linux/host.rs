@@ -6,10 +6,9 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use novacron_model::Result;
-use novacron_model::compute::vm::Protocol;
 
 use super::nftables::{Definition, Table};
-use super::{GuestUser, host_rules, io_failed};
+use super::{GuestUser, connections, host_rules, io_failed};
 use crate::arp;
 use crate::driver::{NodeNetworks, Translation};
 use crate::firewall::docker;
@@ -25,9 +24,21 @@ pub(super) struct Host {
     tag: String,
     guest_user: Option<GuestUser>,
     block_loopback: bool,
-    chains: Option<Vec<Definition>>,
+    /// What the table should be, even if loading it has failed.
+    wanted: Rules,
+    /// Whether `wanted` was loaded.
+    is_applied: bool,
+    /// How `nft` listed the table after it was loaded.
+    listing: Option<String>,
     addresses: Option<BTreeSet<Ipv4Addr>>,
     translations: Option<Vec<Translation>>,
+}
+
+#[derive(Default, PartialEq)]
+struct Rules {
+    chains: Vec<Definition>,
+    floating: Vec<Translation>,
+    has_managed_networks: bool,
 }
 
 impl Host {
@@ -42,7 +53,9 @@ impl Host {
             tag,
             guest_user,
             block_loopback,
-            chains: None,
+            wanted: Rules::default(),
+            is_applied: false,
+            listing: None,
             addresses: None,
             translations: None,
         }
@@ -52,29 +65,74 @@ impl Host {
         let users = self.guest_user.filter(|_| self.block_loopback).into_iter();
         let confined = users.flat_map(|user| desired.confined.iter().copied().map(user)).collect();
         let block_root = self.guest_user.is_none() && desired.has_user_mode_guests;
-        let chains = host_rules::chains(desired, &confined, block_root);
-        let is_current = !repair && self.chains.as_ref() == Some(&chains);
-        if is_current || (chains.is_empty() && !self.marker.exists()) {
+        let rules = Rules {
+            chains: host_rules::chains(desired, &confined, block_root),
+            floating: desired.floating.clone(),
+            has_managed_networks: desired.has_managed_networks,
+        };
+        let is_current = !repair && self.is_applied && self.wanted == rules;
+        if is_current || (rules.chains.is_empty() && !self.marker.exists()) {
             return Ok(());
         }
-        self.chains = None;
+        self.is_applied = false;
         let created = self.marker.parent().map_or(Ok(()), fs::create_dir_all);
         let marked = created.and_then(|()| fs::write(&self.marker, ""));
         marked.map_err(|error| io_failed(&self.marker, &error))?;
         // An address must not outlast the rules that keep it from the node's services.
         self.remove_addresses(&host_rules::floating_addresses(desired))?;
-        let table = Table { name: format!("inet novacron_{}", self.tag), objects: chains.clone() };
-        Namespace::HOST.run("nft", &["-f", "-"], &table.replace())?;
-        self.forget_connections(desired);
-        if desired.has_managed_networks {
-            Namespace::HOST.sysctl(&[("ipv4/ip_forward", "1")])?;
+        self.wanted = rules;
+        self.load(!self.is_intact())?;
+        let current = [&desired.floating[..], &desired.forwards[..]].concat();
+        if let Some(before) = self.translations.replace(current.clone()) {
+            connections::forget_changed(&before, &current);
         }
-        docker::apply(&format!("novacron_{}", self.tag), desired.has_managed_networks)?;
-        if chains.is_empty() {
+        self.allow_forwarding()?;
+        if self.wanted.chains.is_empty() {
             fs::remove_file(&self.marker).map_err(|error| io_failed(&self.marker, &error))?;
         }
-        self.chains = Some(chains);
+        self.is_applied = true;
         Ok(())
+    }
+
+    /// Loads the table again if another program has changed or removed it.
+    pub fn restore_rules(&mut self) -> Result<()> {
+        if self.wanted.chains.is_empty() || self.is_intact() {
+            return Ok(());
+        }
+        tracing::info!("restoring the nftables table, which another program has changed");
+        self.load(true).and_then(|()| self.allow_forwarding())
+    }
+
+    fn table_name(&self) -> String {
+        format!("novacron_{}", self.tag)
+    }
+
+    fn list(&self) -> Option<String> {
+        let arguments = ["--stateless", "list", "table", "inet", &self.table_name()];
+        Namespace::HOST.run("nft", &arguments, "").ok()
+    }
+
+    fn is_intact(&self) -> bool {
+        self.listing.is_some() && self.list() == self.listing
+    }
+
+    /// With `was_missing`, connections may have begun without the table.
+    fn load(&mut self, was_missing: bool) -> Result<()> {
+        let name = format!("inet {}", self.table_name());
+        let table = Table { name, objects: self.wanted.chains.clone() };
+        Namespace::HOST.run("nft", &["-f", "-"], &table.replace())?;
+        self.listing = self.list();
+        if was_missing && self.wanted.has_managed_networks {
+            connections::forget_untranslated(&self.wanted.floating);
+        }
+        Ok(())
+    }
+
+    fn allow_forwarding(&self) -> Result<()> {
+        if self.wanted.has_managed_networks {
+            Namespace::HOST.sysctl(&[("ipv4/ip_forward", "1")])?;
+        }
+        docker::apply(&self.table_name(), self.wanted.has_managed_networks)
     }
 
     /// Adds the floating IPs to a link of their own; Linux replies to ARP for them on any link.
@@ -118,25 +176,6 @@ impl Host {
         };
         Namespace::HOST.batch("ip", &[], &commands)
     }
-
-    /// Deletes the tracked connections that would keep their old target after a change.
-    fn forget_connections(&mut self, desired: &NodeNetworks) {
-        let current = [&desired.floating[..], &desired.forwards[..]].concat();
-        let Some(before) = self.translations.replace(current.clone()) else { return };
-        for removed in before.iter().filter(|old| !current.contains(old)) {
-            let Translation { address, target, .. } = removed;
-            delete_connections(&format!("--dst-nat --reply-src {target} {}", selector(removed)));
-            if removed.port.is_none() {
-                delete_connections(&format!("--orig-src {target} --reply-dst {address}"));
-            }
-        }
-        // A UDP client that keeps sending would keep its untranslated entry alive.
-        for added in current.iter().filter(|new| !before.contains(new)) {
-            if matches!(added.port, Some((Protocol::Udp, ..))) {
-                delete_connections(&selector(added));
-            }
-        }
-    }
 }
 
 /// The node's addresses other than its floating IPs.
@@ -151,22 +190,4 @@ pub(crate) fn own_addresses() -> Result<Vec<Ipv4Addr>> {
 fn addresses_of(link: &serde_json::Value) -> Vec<Ipv4Addr> {
     let addresses = link["addr_info"].as_array().into_iter().flatten();
     addresses.filter_map(|address| address["local"].as_str()?.parse().ok()).collect()
-}
-
-/// The options of `conntrack` that select the connections to a translation's external side.
-fn selector(translation: &Translation) -> String {
-    let Translation { address, port, .. } = translation;
-    let address =
-        if address.is_unspecified() { String::new() } else { format!("--orig-dst {address}") };
-    match port {
-        Some((Protocol::Tcp, port, _)) => format!("{address} -p tcp --orig-port-dst {port}"),
-        Some((Protocol::Udp, port, _)) => format!("{address} -p udp --orig-port-dst {port}"),
-        None => address,
-    }
-}
-
-fn delete_connections(options: &str) {
-    let arguments: Vec<&str> = ["-D"].into_iter().chain(options.split_whitespace()).collect();
-    // The program also fails if no connection matches.
-    let _ = Namespace::HOST.run("conntrack", &arguments, "");
 }

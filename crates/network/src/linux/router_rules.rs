@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use novacron_model::compute::vm::Protocol;
 use novacron_model::network::addressing::{self, LINK_LOCAL_BLOCK, NODE_BLOCK};
 use novacron_model::network::security_group::TrafficDirection;
 
@@ -9,7 +10,7 @@ use super::nftables::{Definition, base_chain, chain, set};
 use super::overlay::{HOST_ADDRESS, ROUTER_MAC, VIA_GATEWAY, VIA_UPLINK, node_mac};
 use super::port_rules::{MARK_FORWARDED, group_jumps, tap_name};
 use super::{VXLAN_PORT, lines};
-use crate::driver::{NetworkConfig, Overlay};
+use crate::driver::{HostAddresses, NetworkConfig, Overlay};
 
 /// Chains of the `inet` table: map the subnet to its host addresses, and keep guests out of the
 /// blocks that nodes use.
@@ -40,13 +41,18 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<Definit
          oifname up0 udp dport {VXLAN_PORT} drop"
     ));
     // The node's table blocks these too, but a reload of the host's firewall may flush that table.
+    let mut chains = Vec::new();
     let nodes: BTreeSet<_> = overlay.peers.values().chain(&overlay.underlay).collect();
     if !nodes.is_empty() {
         forward.push(format!("oifname up0 ip daddr {} drop", set(nodes)));
     }
+    chains.push(chain("to_host", &to_host(&network.host)));
+    if !network.host.addresses.is_empty() {
+        forward.push(format!("oifname up0 ip daddr {} jump to_host", set(&network.host.addresses)));
+    }
     // A routed packet is tracked before the bridge sees it. If only the bridge dropped it, the
     // guest could still reply to it.
-    let (mut chains, mut verdicts) = (Vec::new(), Vec::new());
+    let mut verdicts = Vec::new();
     for port in network.local_ports().filter(|port| !port.spec.security_groups.is_empty()) {
         let name = format!("to_{}", tap_name(&port.spec));
         chains.push(chain(&name, &group_jumps(network, port, TrafficDirection::Ingress)));
@@ -61,6 +67,21 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<Definit
         base_chain("routing", "filter hook forward priority 0", &forward),
     ]);
     chains
+}
+
+/// The rules for connections to the node's own addresses: only port forwards pass.
+fn to_host(host: &HostAddresses) -> Vec<String> {
+    let mut rules = Vec::new();
+    for forward in &host.forwards {
+        let Some((protocol, port, _)) = forward.port else { continue };
+        let protocol = if protocol == Protocol::Udp { "udp" } else { "tcp" };
+        rules.push(match forward.address {
+            address if address.is_unspecified() => format!("{protocol} dport {port} return"),
+            address => format!("ip daddr {address} {protocol} dport {port} return"),
+        });
+    }
+    rules.push("drop".to_owned());
+    rules
 }
 
 /// Chains of the `bridge` table. Every node has the router's addresses, so each serves only its

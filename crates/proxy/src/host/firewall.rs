@@ -52,6 +52,13 @@ impl Firewall {
         Ok(())
     }
 
+    /// If another program has removed the table, makes the next [`Firewall::apply`] create it.
+    pub fn check_present(&mut self) {
+        if self.applied.is_some() && nft(&format!("list table inet {}\n", self.table)).is_err() {
+            self.applied = None;
+        }
+    }
+
     pub fn remove(&mut self) -> io::Result<()> {
         self.applied = None;
         if self.marker.exists() {

@@ -96,9 +96,14 @@ impl Lab {
     /// Waits until the first port of a stopped VM is in effect on its node, and attaches a new
     /// namespace to it. The subnet must be a /24.
     pub fn stand_in(&self, project: &str, vm: &str) -> Result<StandInGuest> {
+        self.stand_in_for_nic(project, vm, 0)
+    }
+
+    /// As [`Self::stand_in`], for the NIC with this index.
+    pub fn stand_in_for_nic(&self, project: &str, vm: &str, nic: u32) -> Result<StandInGuest> {
         let deadline = Instant::now() + TIMEOUT;
         let (port, tap) = loop {
-            match self.effective_port(project, vm) {
+            match self.effective_port(project, vm, nic) {
                 Ok(found) => break found,
                 Err(error) if Instant::now() > deadline => return Err(error),
                 Err(_) => std::thread::sleep(PAUSE),
@@ -118,13 +123,14 @@ impl Lab {
     }
 
     /// The port and the name of its tap, if its node has its rules and its bridge.
-    fn effective_port(&self, project: &str, vm: &str) -> Result<(Value, String)> {
+    fn effective_port(&self, project: &str, vm: &str, nic: u32) -> Result<(Value, String)> {
         let listed = self.run("a", &["--project", project, "-o", "json", "port", "list"])?;
         let ports: Vec<Value> = serde_json::from_str(&listed)?;
-        let port = ports.into_iter().find(|port| port["spec"]["vm"] == vm);
+        let port =
+            ports.into_iter().find(|port| port["spec"]["vm"] == vm && port["spec"]["nic"] == nic);
         let port = port.ok_or_else(|| Error::other(format!("VM \"{vm}\" has no port")))?;
         let tail = text(&port["spec"]["vm_uid"])?.rsplit('-').next().unwrap_or_default();
-        let tap = format!("nc{tail}0");
+        let tap = format!("nc{tail}{nic}");
         let probe = format!("nft list chain bridge novacron spoof_{tap}; ip link show br0");
         self.shell_at_port(&port, &probe)?;
         Ok((port, tap))

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use novacron_proxy::host::firewall::{self, Firewall};
@@ -18,6 +19,7 @@ pub(super) struct Proxy {
     host: Mutex<(Instance, Firewall)>,
     /// The last status; `None` while the process does not respond.
     latest: Mutex<Option<Status>>,
+    is_firewall_suspect: AtomicBool,
 }
 
 /// The result of applying a configuration.
@@ -34,7 +36,15 @@ impl Proxy {
         let path = directory.join(uid.to_string());
         let instance = Instance::open(&path, Arc::new(SelfLauncher { arguments }))?;
         let firewall = Firewall::new(&uid.simple().to_string(), &path);
-        Ok(Arc::new(Self { host: Mutex::new((instance, firewall)), latest: Mutex::default() }))
+        Ok(Arc::new(Self {
+            host: Mutex::new((instance, firewall)),
+            latest: Mutex::default(),
+            is_firewall_suspect: AtomicBool::new(false),
+        }))
+    }
+
+    pub fn recheck_firewall(&self) {
+        self.is_firewall_suspect.store(true, Ordering::Relaxed);
     }
 
     pub fn latest(&self) -> Option<Status> {
@@ -55,7 +65,14 @@ impl Proxy {
     }
 
     pub async fn apply(self: &Arc<Self>, config: Config) -> Result<Applied, Error> {
-        let result = self.with_host(move |instance, table| apply(instance, table, &config)).await?;
+        let is_suspect = self.is_firewall_suspect.swap(false, Ordering::Relaxed);
+        let work = move |instance: &mut Instance, table: &mut Firewall| {
+            if is_suspect {
+                table.check_present();
+            }
+            apply(instance, table, &config)
+        };
+        let result = self.with_host(work).await?;
         let status = result.as_ref().ok().map(|applied| applied.status.clone());
         *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = status;
         result

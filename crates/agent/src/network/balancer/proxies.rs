@@ -32,6 +32,11 @@ pub struct ProxySettings {
 pub(crate) struct Proxies(Mutex<BTreeMap<Uuid, Arc<Proxy>>>);
 
 impl Proxies {
+    /// Makes each proxy's next pass create its nftables table again if it is gone.
+    pub(crate) fn recheck_firewalls(&self) {
+        self.lock().values().for_each(|proxy| proxy.recheck_firewall());
+    }
+
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Uuid, Arc<Proxy>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

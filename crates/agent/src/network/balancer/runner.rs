@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use novacron_model::monitoring::event::Level;
 use novacron_model::network::balancer::target::{Target, TargetMode, TargetReport};
-use novacron_model::network::balancer::{ProxyReport, TargetState};
-use novacron_model::{Error, LoadBalancer, Object, Result, Time};
+use novacron_model::network::balancer::{
+    ACCEPTED, AcceptedSpec, LoadBalancerSpec, ProxyReport, TargetState,
+};
+use novacron_model::{Code, Error, LoadBalancer, Object, Result, Time};
 use novacron_proxy::acme::Directory;
 use novacron_proxy::certificate::{self, Validity};
 use novacron_proxy::status::Health;
 use novacron_proxy::{Config, Status};
 use novacron_store::version::BALANCER_TARGET_TLS;
-use novacron_store::{Key, Snapshot};
+use novacron_store::{Key, Snapshot, object};
 use tokio::time::Instant;
 
 use super::certificates::Certificates;
@@ -47,12 +49,21 @@ pub(super) struct Runner {
     failures: u32,
     /// In seconds.
     drain_timeout: u64,
+    /// The report of the last pass if its spec was refused, even if storing that has failed.
+    refusal: Option<ProxyReport>,
 }
 
 impl Runner {
     pub fn new(proxy: Arc<Proxy>, acme: Option<Directory>) -> Self {
-        let (certificates, bans) = (Certificates::new(acme), events::BanEvents::default());
-        Self { proxy, certificates, leaving: BTreeMap::new(), bans, failures: 0, drain_timeout: 30 }
+        Self {
+            proxy,
+            certificates: Certificates::new(acme),
+            leaving: BTreeMap::new(),
+            bans: events::BanEvents::default(),
+            failures: 0,
+            drain_timeout: 30,
+            refusal: None,
+        }
     }
 
     pub fn remove(&self) -> impl Future<Output = std::io::Result<()>> + use<> {
@@ -75,6 +86,11 @@ impl Runner {
         let (Some(placement), Some(selection)) = (placement, &balancer.status.selection) else {
             return Ok(POLL_INTERVAL);
         };
+        if let Some(refusal) = self.final_refusal(&context)? {
+            store_report(&context, &refusal, events::between(balancer, &refusal)).await?;
+            return Ok(POLL_INTERVAL);
+        }
+        self.refusal = None;
         self.drain_timeout = balancer.spec.drain_timeout.0;
         let address = placement.address.parse().map_err(|_| Error::internal("invalid address"))?;
         let certificates = self.certificates.load(&context).await?;
@@ -95,7 +111,8 @@ impl Runner {
             Err(novacron_proxy::Error::Refused(reason)) => {
                 let message = format!("{reason} (node \"{}\")", node.name());
                 report.error =
-                    Some(Error::conflict(message).hint("choose another port or address"));
+                    Some(Error::conflict(message).hint("choose another port or address; once this one is usable, any change tries it again"));
+                self.refusal = Some(report.clone());
             }
             Err(error) => {
                 self.failures = self.failures.saturating_add(1);
@@ -110,6 +127,28 @@ impl Runner {
         store_report(&context, &report, new_events).await?;
         let is_busy = is_waiting(&selection.targets, &report) || self.certificates.is_ordering();
         Ok(if is_busy && report.error.is_none() { FAST_POLL_INTERVAL } else { POLL_INTERVAL })
+    }
+
+    /// The refusal of a spec that has never worked. Another attempt could take the port of a
+    /// program that is just restarting.
+    fn final_refusal(&self, context: &Context<'_>) -> Result<Option<ProxyReport>> {
+        let balancer = context.balancer;
+        let report = self.refusal.as_ref().or(balancer.status.current_report());
+        let Some(report) = report.filter(|report| {
+            report.observed_generation == balancer.meta.generation
+                && report.error.as_ref().is_some_and(|error| error.code == Code::Conflict)
+        }) else {
+            return Ok(None);
+        };
+        let accepted =
+            object::section::<AcceptedSpec>(context.state, context.key.as_str(), ACCEPTED)?;
+        let has_worked = accepted.is_some_and(|accepted| {
+            let ports = |spec: &LoadBalancerSpec| {
+                (spec.listeners.clone(), spec.address, spec.floating_ip.clone(), spec.node.clone())
+            };
+            ports(&accepted.spec) == ports(&balancer.spec)
+        });
+        Ok((!has_worked).then(|| report.clone()))
     }
 
     /// The report if the configuration cannot be applied, apart from the error.

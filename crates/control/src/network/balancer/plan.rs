@@ -4,11 +4,11 @@ use std::net::Ipv4Addr;
 
 use novacron_model::cluster::node::NodeState;
 use novacron_model::network::balancer::{
-    BalancerPlacement, LoadBalancerSpec, PLACEMENT, PROXY, REFUSED, RefusedSpec,
+    ACCEPTED, AcceptedSpec, BalancerPlacement, LoadBalancerSpec, PLACEMENT, PROXY, REFUSED,
+    RefusedSpec,
 };
 use novacron_model::{Level, LoadBalancer, Member, Name, Node, Object, Result, Time, key};
 use novacron_store::{Snapshot, Txn, object};
-use serde::{Deserialize, Serialize};
 
 use super::{acme_key, claimed_ports, hold_address, host_ports, release_address, targets};
 use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record, rewrite};
@@ -18,16 +18,6 @@ use crate::events::{self, CONTROL, EventDraft};
 use crate::index::{self, row};
 use crate::plan::Plan;
 use crate::storage::storage_placement::is_witness;
-
-/// Section with an [`AcceptedSpec`]. The API does not return it.
-const ACCEPTED: &str = "accepted";
-
-/// The last spec that a node has applied.
-#[derive(Serialize, Deserialize)]
-struct AcceptedSpec {
-    generation: u64,
-    spec: LoadBalancerSpec,
-}
 
 /// The inputs of one planning pass.
 pub(super) struct Context<'a> {

@@ -12,7 +12,7 @@ use novacron_store::{Snapshot, object};
 use uuid::Uuid;
 
 use super::{Crossing, Peer, Traffic, step};
-use crate::network::port;
+use crate::network::{floating_ip, port};
 
 type Path = (NetworkCheckStep, Vec<Crossing>);
 
@@ -58,8 +58,8 @@ struct Finder<'a> {
 
 impl Finder<'_> {
     fn endpoint(&self, text: &str, field: &str) -> Result<Endpoint> {
-        if let Ok(address) = text.parse() {
-            return Ok(Endpoint::Address(address));
+        if let Ok(address) = text.parse::<IpAddr>() {
+            return Ok(Endpoint::Address(address.to_canonical()));
         }
         let invalid =
             || Error::invalid(field, format!("{field} must be a VM's name or an IP address"));
@@ -153,8 +153,14 @@ impl Finder<'_> {
         let is_node = object::list::<Member>(self.state, None).iter().any(|member| {
             member.spec.address.rsplit_once(':').is_some_and(|(host, _)| host.parse() == Ok(to))
         });
+        let gateway = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
+        let owner = match to {
+            IpAddr::V4(to) => floating_ip::node_addresses(self.state).remove(&to),
+            IpAddr::V6(_) => None,
+        };
+        let is_gateway = gateway.is_some_and(|node| owner.as_deref() == Some(node.as_str()));
         let is_reserved = addressing::RESERVED.iter().any(|block| block.contains(to));
-        (is_node || is_reserved).then(|| format!("guests may not connect to {to}"))
+        (is_node || is_gateway || is_reserved).then(|| format!("guests may not connect to {to}"))
     }
 
     fn inbound(&self, from: IpAddr, to: &Object<Vm>) -> Path {

@@ -131,6 +131,28 @@ fn the_name_of_a_vm_does_not_change_its_lease() {
 }
 
 #[test]
+fn only_the_first_managed_nic_gets_a_default_route() {
+    let mut host = Host::start("10.89.0.2", "");
+    host.create_network("10.10.0.0/24");
+    host.daemon.run(&words("network create back --subnet 10.11.0.0/24"));
+    let script = host.cluster.dir.path().join("print-router");
+    fs::write(&script, "#!/bin/sh\necho \"$1 $ip router=$router\"\n").unwrap();
+    let manifest = host.cluster.dir.path().join("two.yaml");
+    let spec = "{cpus: 1, memory: 32MiB, run: stopped, nics: [{network: app}, {network: back}]}";
+    fs::write(&manifest, format!("{{kind: vm, meta: {{name: two}}, spec: {spec}}}")).unwrap();
+    host.daemon.run(&["apply", "-f", manifest.to_str().unwrap()]);
+    let lease = format!("chmod +x {0}; busybox udhcpc -fnq -s {0}", script.display());
+    for (nic, router) in [(0, "10.10.0.1"), (1, "")] {
+        let guest = host.cluster.lab().stand_in_for_nic("default", "two", nic).unwrap();
+        let printed = guest.netns.run(&lease).unwrap();
+        assert!(
+            printed.contains(&format!("bound {} router={router}\n", guest.address)),
+            "{printed}"
+        );
+    }
+}
+
+#[test]
 fn a_dropping_firewall_is_named_until_the_commands_of_doctor_are_run() {
     let firewall = "nft 'add table inet own; add chain inet own routed { type filter hook forward priority 0; policy drop; }'";
     let mut host = Host::start("10.89.0.2", firewall);

@@ -1,9 +1,11 @@
 //! Real guests on managed networks: two tenants' applications, live migration, failover, and the
 //! loopback block of `user` networks.
 
+use std::cell::OnceCell;
 use std::fmt::Display;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
+use std::process::{Child, Stdio};
 
 use novacron_lab::Daemon;
 use rustix::process::Signal;
@@ -36,8 +38,11 @@ fn fetch(site: &mut Site, address: impl Display, path: &str) -> String {
     let lab = &*site.lab();
     let get =
         || lab.shell(OUTSIDE, &format!("curl -sf --noproxy '*' -m 5 http://{address}/{path}"));
-    eventually(&format!("a page from {address}"), || get().is_ok());
-    get().unwrap()
+    let page = OnceCell::new();
+    eventually(&format!("a page from {address}"), || {
+        get().is_ok_and(|text| page.set(text).is_ok())
+    });
+    page.into_inner().unwrap()
 }
 
 /// The host port 8080 of a node.
@@ -45,13 +50,42 @@ fn forwarded_port(node: &str) -> String {
     format!("10.89.0.{}:8080", 1 + "abc".find(node).unwrap())
 }
 
+/// Flushes the ruleset of a node every 3 seconds, until it is dropped.
+struct Flusher(Child);
+
+impl Drop for Flusher {
+    fn drop(&mut self) {
+        let _already_exited = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
 #[test]
 fn two_tenants_run_two_tier_applications_on_one_subnet() {
+    run_two_tenants(&mut Site::start());
+}
+
+#[test]
+fn two_tenants_run_while_the_rulesets_are_flushed() {
     let mut site = Site::start();
+    let mut flushers = ["a", "b", "c"].map(|node| {
+        let mut command = site.lab().exec(node).unwrap();
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        Flusher(
+            command
+                .args(["sh", "-ec", "while sleep 3; do nft flush ruleset; done"])
+                .spawn()
+                .unwrap(),
+        )
+    });
+    run_two_tenants(&mut site);
+    assert!(flushers.iter_mut().all(|flusher| flusher.0.try_wait().unwrap().is_none()));
+}
+
+fn run_two_tenants(site: &mut Site) {
     let tenants = [("red", "a", "b", 6), ("blue", "b", "c", 7)];
     for (tenant, web_node, db_node, db_host) in tenants {
         let project = site.add_tenant(tenant);
-        import(&site, &project);
+        import(site, &project);
         let run = |line: &str| site.run(&format!("--project {project} {line}"));
         run("security-group create web --allow tcp:80");
         run("security-group create db --allow tcp:80:from=group:web");
@@ -62,24 +96,24 @@ fn two_tenants_run_two_tier_applications_on_one_subnet() {
     }
     for (tenant, ..) in tenants {
         let project = format!("{tenant}:shop");
-        sh(&site, &project, "db", &format!("echo {tenant} data > /srv/www/data"));
-        sh(&site, &project, "web", "timeout 5 wget -q -O /srv/www/page http://db/data");
-        assert_eq!(sh(&site, &project, "web", "cat /sys/class/net/eth0/mtu").trim(), "1450");
+        sh(site, &project, "db", &format!("echo {tenant} data > /srv/www/data"));
+        sh(site, &project, "web", "timeout 5 wget -q -O /srv/www/page http://db/data");
+        assert_eq!(sh(site, &project, "web", "cat /sys/class/net/eth0/mtu").trim(), "1450");
         let address = site.floating_ip(&project, "web");
-        assert_eq!(fetch(&mut site, address, "page").trim(), format!("{tenant} data"));
+        assert_eq!(fetch(site, address, "page").trim(), format!("{tenant} data"));
     }
     for (project, foreign) in [("red:shop", "10.10.0.7"), ("blue:shop", "10.10.0.6")] {
         let probe = format!("timeout 3 wget -q -O - http://{foreign}/data || echo unreachable");
-        assert_eq!(sh(&site, project, "web", &probe).trim(), "unreachable");
+        assert_eq!(sh(site, project, "web", &probe).trim(), "unreachable");
     }
 
     // Blue's `db` announces the address of red's, which only blue's `web` notices.
     site.run("--project blue:shop set db --allow-address 10.10.0.6");
-    sh(&site, "blue:shop", "db", "ip address replace 10.10.0.6/24 dev eth0");
-    sh(&site, "blue:shop", "db", "arping -U -c 2 -I eth0 -s 10.10.0.6 10.10.0.6");
+    sh(site, "blue:shop", "db", "ip address replace 10.10.0.6/24 dev eth0");
+    sh(site, "blue:shop", "db", "arping -U -c 2 -I eth0 -s 10.10.0.6 10.10.0.6");
     for tenant in ["blue", "red"] {
         let get = "timeout 5 wget -q -O - http://10.10.0.6/data";
-        let page = sh(&site, &format!("{tenant}:shop"), "web", get);
+        let page = sh(site, &format!("{tenant}:shop"), "web", get);
         assert_eq!(page.trim(), format!("{tenant} data"));
     }
 }

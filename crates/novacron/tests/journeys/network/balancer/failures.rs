@@ -129,3 +129,27 @@ fn a_new_executable_replaces_the_proxy_without_closing_its_connections() {
     eventually("the first proxy's exit", || !alive(first));
     assert!(lab.enter("a", || get(ADDRESS, "/")).is_ok());
 }
+
+#[test]
+fn a_refused_load_balancer_leaves_the_port_alone_until_it_is_changed() {
+    let mut cluster = TestCluster::empty();
+    cluster.lab().form(1).unwrap();
+    let api = cluster.node("a");
+    let lab = cluster.lab();
+    let service = lab.enter("a", || TcpListener::bind("0.0.0.0:8080")).unwrap();
+    api.fails_with(4, &words(CREATE));
+    drop(service);
+    // Each of these waits for a pass over all of the node's load balancers.
+    api.run(&words("lb create tail --listen http:81 --target-label a=b"));
+    api.run(&words("lb set tail --listen http:82"));
+    signal(lab.pid("a").unwrap(), Signal::KILL);
+    eventually("the daemon to exit", || lab.daemon("a").unwrap() == novacron_lab::Daemon::Down);
+    lab.start("a").unwrap();
+    lab.ready("a").unwrap();
+    api.run(&words("lb set tail --listen http:83"));
+    assert!(!lab.shell("a", "ss -ltn").unwrap().contains(":8080"));
+    assert_eq!(api.json(&words("lb show shop"))["status"]["state"], "failed");
+
+    api.run(&words("lb set shop --drain-timeout 1s"));
+    assert!(lab.shell("a", "ss -ltn").unwrap().contains(":8080"));
+}
