@@ -4385,10 +4385,12 @@ export interface components {
             /** Format: int64 */
             duration_us: number;
             host: string;
-            /** @description The HTTP method, `TCP` or `UDP`. */
+            /** @description The HTTP method, `TCP` or `UDP`; empty for a rejection outside of a valid request. */
             method: string;
             /** @description Without the query, which may hold secrets. */
             path: string;
+            /** @description Why the flood protection rejected it. At most 10 rejections per second are logged. */
+            rejection_reason?: string | null;
             /** Format: int64 */
             sent_bytes: number;
             /**
@@ -4398,7 +4400,7 @@ export interface components {
             sequence: number;
             /**
              * Format: int32
-             * @description 0 for TCP and UDP.
+             * @description 0 without an HTTP response.
              */
             status: number;
             time: components["schemas"]["Time"];
@@ -5457,9 +5459,29 @@ export interface components {
             slow_start?: components["schemas"]["Seconds"];
             /** @description The name of a cookie that keeps each client on one target. */
             sticky_cookie?: string | null;
+            tls?: components["schemas"]["BalancerBackendTls"] | null;
+        };
+        /** @description How the certificates of a backend's targets are verified. */
+        BalancerBackendTls: {
+            /**
+             * @description The trusted authorities, or the targets' own certificates, in PEM. By default the node's
+             *     authorities are trusted, and `server_name` is required.
+             * @default null
+             */
+            ca_certificate: string | null;
+            /**
+             * @description Accepts any certificate.
+             * @default false
+             */
+            insecure_skip_verify: boolean;
+            /**
+             * @description The name that is sent in the handshake (SNI), and that each certificate must have.
+             * @default null
+             */
+            server_name: string | null;
         };
         BalancerCertificate: {
-            /** @description The certificate and its intermediates, in PEM. */
+            /** @description The certificate and its intermediates, in PEM and in any order. */
             chain: string;
             /** @description The private key, in PEM. */
             key: components["schemas"]["Secret"];
@@ -5488,6 +5510,12 @@ export interface components {
              * @default 3
              */
             fall: number;
+            /**
+             * @description The `Host` header of HTTP checks; by default the backend's TLS server name, or else the
+             *     target's address.
+             * @default null
+             */
+            host: string | null;
             /** @default 2 */
             interval: components["schemas"]["Seconds"];
             /** @default auto */
@@ -7078,6 +7106,38 @@ export interface components {
             /** @description Why it cannot be passed through; absent if it can. */
             unavailable?: string | null;
         };
+        /**
+         * @description A node's settings for the use of host ports. A tenant is a project of any organization but the
+         *     default one.
+         */
+        HostPortPolicy: {
+            /**
+             * @description The node was upgraded from a release in which tenants could use every port.
+             * @default false
+             */
+            is_upgraded: boolean;
+            /**
+             * @description NovaCron's own TCP ports, whether or not they are open.
+             * @default []
+             */
+            reserved_tcp: number[];
+            /** @default [] */
+            reserved_udp: number[];
+            /**
+             * @description The addresses that tenants may use, if the node's settings name them.
+             * @default null
+             */
+            tenant_addresses: string[] | null;
+            /**
+             * @description The ports that tenants may use, if the node's settings name them.
+             * @default null
+             * @example [
+             *       "443",
+             *       "30000-32767"
+             *     ]
+             */
+            tenant_ports: string[] | null;
+        };
         Hypervisor: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["HypervisorSpec"];
@@ -7612,6 +7672,11 @@ export interface components {
             protection?: components["schemas"]["BalancerProtection"];
             /** @description The first matching route applies. Without a match, the listener's backend is used. */
             routes?: components["schemas"]["BalancerRoute"][];
+            /**
+             * @description Addresses and prefixes of HTTP proxies in front of this one. Their `X-Forwarded-For` and
+             *     `X-Forwarded-Proto` headers describe the client, to whom limits and bans then apply.
+             */
+            xff_trusted_cidrs?: string[];
         };
         LoadBalancerSpecPatch: {
             access_log?: boolean | null;
@@ -7628,6 +7693,7 @@ export interface components {
             node?: components["schemas"]["Name"] | null;
             protection?: components["schemas"]["BalancerProtectionPatch"] | null;
             routes?: components["schemas"]["BalancerRoute"][] | null;
+            xff_trusted_cidrs?: string[] | null;
         };
         /** @enum {string} */
         LoadBalancerState: "pending" | "ready" | "degraded" | "unavailable" | "failed";
@@ -8402,6 +8468,7 @@ export interface components {
             cpus: number;
             /** @description PCI, USB and mediated devices. */
             devices?: components["schemas"]["HostDevice"][];
+            host_ports?: components["schemas"]["HostPortPolicy"] | null;
             /** @description Host name of the machine. */
             hostname: string;
             /** @description The part of `memory` that the kernel has set aside as 2 MiB pages. */
@@ -9175,6 +9242,8 @@ export interface components {
             /** @description Why the last ACME order failed. */
             acme_error?: string | null;
             certificate_expiry?: components["schemas"]["Time"] | null;
+            /** @description Why clients may reject its certificates. */
+            certificate_warnings?: string[];
             error?: components["schemas"]["Error"] | null;
             /** @description Why the kernel does not enforce the deny list; the proxy then enforces it alone. */
             firewall_error?: string | null;

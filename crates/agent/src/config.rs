@@ -10,6 +10,7 @@ use novacron_host::metrics::Load;
 use novacron_model::cluster::keyring;
 use novacron_model::cluster::node::Cell;
 use novacron_model::compute::vm::CloudInit;
+use novacron_model::network::host_ports::HostPortPolicy;
 use novacron_model::{Bytes, Error, Keyring, Member, Name, Result, Secret, Time};
 use novacron_network::driver::NetworkDriver;
 use novacron_store::{Key, Snapshot, object, version};
@@ -54,6 +55,8 @@ pub struct HostFacts {
     /// NUMA cells.
     pub cells: Vec<Cell>,
     pub remarks: Vec<String>,
+    /// The settings for port forwards and listeners; none for a simulated node.
+    pub ports: Option<HostPortPolicy>,
     /// Guests are simulated, so host ports are not checked.
     pub simulated: bool,
 }

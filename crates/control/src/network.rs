@@ -6,6 +6,7 @@ pub mod balancer;
 pub mod check;
 pub mod default;
 pub mod floating_ip;
+pub(crate) mod host_ports;
 pub(crate) mod nic;
 pub(crate) mod port;
 pub(crate) mod routing;

@@ -7,6 +7,7 @@ pub mod balancer;
 pub mod check;
 mod cidr;
 pub mod floating_ip;
+pub mod host_ports;
 pub mod port;
 pub mod routing;
 pub mod security_group;

@@ -63,7 +63,7 @@ use nftables::Table;
 use outbound::Outbound;
 pub(crate) use overlay::UPLINK_PREFIX;
 use process::Holder;
-pub(crate) use resolvers::DNS_RELAY;
+pub use resolvers::DNS_RELAY;
 use resolvers::Resolvers;
 
 /// The UDP port of VXLAN.
@@ -283,7 +283,10 @@ impl State {
         {
             self.addresses = Some(addresses);
         }
-        let forwards = desired.forwards.iter().filter(|forward| !forward.address.is_loopback());
+        let forwards = desired
+            .forwards
+            .iter()
+            .filter(|forward| !forward.address.is_loopback() && forward.check_free().is_ok());
         let host = HostAddresses {
             addresses: self.addresses.clone().unwrap_or_default(),
             forwards: forwards.copied().collect(),

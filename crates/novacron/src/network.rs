@@ -5,9 +5,12 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use novacron_cluster::{clock, identity};
 use novacron_driver_qemu::doctor::{Finding, Verdict};
+use novacron_model::network::host_ports::{HostPortPolicy, PortRange};
 use novacron_model::network::{Cidr, NetworkKind, NetworkSpec};
 use novacron_network::firewall::{self, Firewall};
-use novacron_network::linux::{GuestUser, HostOptions, LinuxNetworks, host_networks};
+use novacron_network::linux::{
+    DNS_RELAY, GuestUser, HostOptions, LinuxNetworks, VXLAN_PORT, host_networks,
+};
 use novacron_store::Store;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +26,10 @@ pub struct Settings {
     pub default_subnet: Option<Cidr>,
     /// Add the rules that NovaCron needs to ufw and firewalld. Default: on new installations.
     pub manage_firewall: Option<bool>,
+    /// The host ports that tenants may forward and listen on.
+    pub tenant_ports: Option<Vec<PortRange>>,
+    /// The host addresses on which they may do so.
+    pub tenant_addresses: Option<Vec<Cidr>>,
 }
 
 impl Settings {
@@ -35,6 +42,20 @@ impl Settings {
         let (kind, subnet) = (NetworkKind::Managed, Some(subnet));
         let spec = NetworkSpec { kind, subnet, ..NetworkSpec::default() };
         spec.check().context("[network] default_subnet")
+    }
+}
+
+pub fn host_port_policy(config: &Config, data_dir: &Path) -> HostPortPolicy {
+    HostPortPolicy {
+        reserved_tcp: vec![
+            config.api.listen.port(),
+            config.cluster.listen.port(),
+            DNS_RELAY.port(),
+        ],
+        reserved_udp: vec![VXLAN_PORT, DNS_RELAY.port()],
+        tenant_ports: config.network.tenant_ports.clone(),
+        tenant_addresses: config.network.tenant_addresses.clone(),
+        is_upgraded: data_dir::is_from_0_2(data_dir),
     }
 }
 

@@ -29,6 +29,7 @@ pub async fn start_agent(
     store: &Arc<dyn Store>,
 ) -> Result<AgentHandle> {
     let mut host = host_facts(Hardware::probe());
+    host.ports = Some(crate::network::host_port_policy(config, data.path()));
     let drivers = if config.xen.enabled {
         crate::xen::open(data, &mut host).await?
     } else {
@@ -93,6 +94,7 @@ fn host_facts(hardware: Hardware) -> HostFacts {
         huge_pages: novacron_host::features::huge_pages(),
         cells: hardware.cells,
         remarks,
+        ports: None,
         simulated: false,
     }
 }

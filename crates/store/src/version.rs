@@ -71,6 +71,8 @@ pub const STATED_IMAGE_FORMAT: u32 = 5;
 pub const BALANCER_TARGET_TLS: u32 = 5;
 /// Added the ACME account key that the load balancers of a project share.
 pub const SHARED_ACME_KEY: u32 = 5;
+/// Added the ports that a node reserves, and those that it offers to tenants.
+pub const HOST_PORT_POLICY: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -9,6 +9,7 @@ use novacron_driver::Hypervisor;
 use novacron_model::cluster::node::{HypervisorReport, NodeReport};
 use novacron_model::storage::pool::{self, PoolNode, PoolUsage};
 use novacron_model::{Error, Kind, Node as NodeKind, Object, Pool as PoolKind, Result, Time, key};
+use novacron_store::version::HOST_PORT_POLICY;
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -119,6 +120,7 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
         cells: host.cells.clone(),
         devices: Vec::new(),
         addresses: Vec::new(),
+        host_ports: host.ports.clone().filter(|_| node.has_version(HOST_PORT_POLICY)),
         hypervisors: node.drivers.enabled().into_iter().map(driver_report).collect(),
         remarks: host.remarks.clone(),
         simulated: host.simulated,

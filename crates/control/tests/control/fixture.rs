@@ -90,6 +90,7 @@ impl World {
             cells: vec![],
             devices: vec![],
             addresses: vec![],
+            host_ports: None,
             hypervisors: vec![driver],
             remarks: vec![],
             simulated: true,

@@ -16,6 +16,7 @@ use crate::kind::{
 };
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
+use crate::network::host_ports::HostPortPolicy;
 use crate::request::{DrainRequest, StopRequest};
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
@@ -343,6 +344,9 @@ pub struct NodeReport {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub addresses: Vec<Ipv4Addr>,
+    /// Absent for simulated nodes, and before cluster version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_ports: Option<HostPortPolicy>,
     pub hypervisors: Vec<HypervisorReport>,
     /// Human-readable warnings about this node, such as missing KVM, or no cgroups without root.
     #[serde(default)]

@@ -16,7 +16,7 @@ use super::{io_failed, lines, own_addresses, update_file};
 use crate::namespace::Namespace;
 
 /// The relay's address. Its port is not 53, which the host's own resolver may hold on all addresses.
-pub(crate) const DNS_RELAY: SocketAddrV4 = SocketAddrV4::new(HOST_ADDRESS, 7653);
+pub const DNS_RELAY: SocketAddrV4 = SocketAddrV4::new(HOST_ADDRESS, 7653);
 
 const SYSTEM_FILE: &str = "/etc/resolv.conf";
 /// The real servers behind the stubs of systemd-resolved, which would also answer guests from the

@@ -63,6 +63,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
     NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         hostname: name.to_string(),
+        host_ports: None,
         boot_id: "1".to_owned(),
         started: SystemClock.now(),
         cpus: size.cpus,

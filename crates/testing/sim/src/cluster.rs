@@ -112,6 +112,7 @@ impl SimNode {
                 huge_pages: Bytes(0),
                 cells: cells(self.options.cells),
                 remarks: vec!["hosts and guests are simulated; nothing runs".to_owned()],
+                ports: None,
                 simulated: true,
             },
             load: Arc::new(self.world.clone()),

@@ -78,6 +78,11 @@ pub(crate) fn claim_port(
     }
     let (host, address) = (port.host, port.address);
     check_outside_pools(state, address)?;
+    let [(name, value), _] = port_rows(port);
+    let is_kept = state.indexed(&name, &value, "").iter().any(|key| Some(key.as_str()) == vm_key);
+    if !is_kept {
+        crate::network::host_ports::check(state, project, port)?;
+    }
     for conflict in port_conflicts(port) {
         if rows.contains(&conflict) {
             let message = format!("port {host} on {address} is forwarded twice");

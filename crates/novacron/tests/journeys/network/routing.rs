@@ -64,7 +64,8 @@ fn addresses_and_udp_flows_follow_a_replaced_vm() {
 fn floating_ips_and_forwards_lead_to_their_vms() {
     let mut site = site_with_network();
     let web = site.guest("default", "web", "a", "");
-    let db = site.guest("default", "db", "b", "--port 8080:80 --port 0.0.0.0:7600:80");
+    greet(site.lab().enter("b", || TcpListener::bind("0.0.0.0:2200")).unwrap(), "node");
+    let db = site.guest("default", "db", "b", "--port 8080:80 --port 0.0.0.0:2200:80");
     serve(&web.netns, 80, "web");
     serve(&db.netns, 80, "db");
     let address = site.floating_ip("default", "web");
@@ -85,10 +86,8 @@ fn floating_ips_and_forwards_lead_to_their_vms() {
 
     let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
     assert!(site.wait_for_greeting("b", loopback, 8080).starts_with("db sees 198.19."));
-    let health = site
-        .lab()
-        .shell(OUTSIDE, "curl -sk --noproxy '*' -w %{http_code} https://10.89.0.2:7600/healthz");
-    assert!(health.unwrap().ends_with("200"), "a forward took over the node's API port");
+    let greeting = site.wait_for_greeting(OUTSIDE, [10, 89, 0, 2].into(), 2200);
+    assert!(greeting.starts_with("node"), "a forward took over the port of a node's service");
 }
 
 #[test]

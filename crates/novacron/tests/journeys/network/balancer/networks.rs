@@ -55,16 +55,21 @@ fn tenants_use_one_port_on_all_addresses_and_on_a_floating_ip() {
     let (red, blue) = (site.add_tenant("red"), site.add_tenant("blue"));
     let floating = site.json(&format!("--project {blue} floating-ip create front"));
     let address = floating["spec"]["address"].as_str().unwrap();
+    let create_shop = CREATE.replace("8080", "30080");
+    for (port, code, reason) in [("8080", 2, "allowed: 30000-32767"), ("7600", 4, "reserved")] {
+        let line = format!("--project {red} {}", CREATE.replace("8080", port));
+        assert!(site.api.fails_with(code, &words(&line)).contains(reason));
+    }
     let create = |project: &str, flags: &str| {
-        site.run(&format!("--project {project} {CREATE} --node a {flags}"));
+        site.run(&format!("--project {project} {create_shop} --node a {flags}"));
     };
-    create(&blue, "--floating-ip front --listen http:8081");
+    create(&blue, "--floating-ip front --listen http:30081");
     create(&red, "");
     site.run(&format!("--project {red} lb deny shop 0.0.0.0/0"));
-    let web = site.guest(&red, "web", "a", "--port 0.0.0.0:8081:80");
+    let web = site.guest(&red, "web", "a", "--port 0.0.0.0:30081:80");
     serve(&web.netns, 80, "red");
-    assert!(site.wait_for_greeting(OUTSIDE, [10, 89, 0, 1].into(), 8081).starts_with("red sees"));
-    for port in [8080, 8081] {
+    assert!(site.wait_for_greeting(OUTSIDE, [10, 89, 0, 1].into(), 30081).starts_with("red sees"));
+    for port in [30080, 30081] {
         let response = site.lab().enter(OUTSIDE, || get(&format!("{address}:{port}"), "/"));
         assert!(response.unwrap().ends_with("no healthy target\n"));
     }

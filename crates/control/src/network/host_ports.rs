@@ -1,0 +1,71 @@
+//! Keeps port forwards and listeners off NovaCron's ports, and tenants off the operator's.
+//!
+//! A VM or load balancer may move to any node, so the settings of all nodes apply together.
+
+use std::fmt::Display;
+use std::net::{IpAddr, Ipv4Addr};
+
+use novacron_model::compute::vm::{PortForward, Protocol};
+use novacron_model::network::Cidr;
+use novacron_model::network::balancer::target::FORWARD_PORTS;
+use novacron_model::network::host_ports::{DEFAULT_TENANT_PORTS, HostPortPolicy};
+use novacron_model::tenancy::{organization, project};
+use novacron_model::{Error, Node, Result};
+use novacron_store::{Snapshot, object};
+
+use crate::admission::ProjectRef;
+
+const HINT: &str = "use a floating IP, or ask an administrator to change";
+
+/// Checks a port that its VM or load balancer does not have yet.
+pub(crate) fn check(state: &Snapshot, owner: &ProjectRef, port: &PortForward) -> Result<()> {
+    let nodes = object::list::<Node>(state, None).into_iter();
+    let policies: Vec<_> = nodes.filter_map(|node| node.status.report?.host_ports).collect();
+    let is_reserved = |policy: &HostPortPolicy| match port.protocol {
+        Protocol::Tcp => policy.reserved_tcp.contains(&port.host),
+        Protocol::Udp => policy.reserved_udp.contains(&port.host),
+    };
+    if policies.iter().any(is_reserved) || FORWARD_PORTS.contains(&port.host) {
+        let message = format!("host port {} is reserved for NovaCron", port.host);
+        return Err(Error::conflict(message).at("").hint("choose another host port"));
+    }
+    if project::organization_of(owner.name.as_str()) == organization::DEFAULT {
+        return Ok(());
+    }
+    check_tenant_port(&policies, port.host)?;
+    check_tenant_address(&policies, port.address)
+}
+
+fn check_tenant_port(policies: &[HostPortPolicy], port: u16) -> Result<()> {
+    let mut lists: Vec<_> =
+        policies.iter().filter_map(|policy| policy.tenant_ports.as_deref()).collect();
+    let is_new = !policies.is_empty() && policies.iter().all(|policy| !policy.is_upgraded);
+    if lists.is_empty() && is_new {
+        lists.push(&[DEFAULT_TENANT_PORTS]);
+    }
+    let Some(allowed) = lists.iter().find(|list| !list.iter().any(|range| range.contains(port)))
+    else {
+        return Ok(());
+    };
+    let message = format!("organizations may not use host port {port}; allowed: {}", join(allowed));
+    Err(Error::invalid("", message).hint(format!("{HINT} tenant_ports under [network]")))
+}
+
+fn check_tenant_address(policies: &[HostPortPolicy], address: IpAddr) -> Result<()> {
+    let has = |list: &[Cidr], address: IpAddr| list.iter().any(|block| block.contains(address));
+    // A socket on `::` also has all IPv4 addresses.
+    let allows = |list: &[Cidr]| {
+        has(list, address) && (!address.is_unspecified() || has(list, Ipv4Addr::UNSPECIFIED.into()))
+    };
+    let mut lists = policies.iter().filter_map(|policy| policy.tenant_addresses.as_deref());
+    let Some(allowed) = lists.find(|list| !allows(list)) else { return Ok(()) };
+    let message =
+        format!("organizations may not use host address {address}; allowed: {}", join(allowed));
+    Err(Error::invalid(".address", message)
+        .hint(format!("{HINT} tenant_addresses under [network]")))
+}
+
+fn join(items: &[impl Display]) -> String {
+    let items: Vec<String> = items.iter().map(ToString::to_string).collect();
+    if items.is_empty() { "none".to_owned() } else { items.join(", ") }
+}
