@@ -108,7 +108,7 @@ impl Host {
     }
 
     fn list(&self) -> Option<String> {
-        let arguments = ["--stateless", "list", "table", "inet", &self.table_name()];
+        let arguments = ["--handle", "--stateless", "list", "table", "inet", &self.table_name()];
         Namespace::HOST.run("nft", &arguments, "").ok()
     }
 
@@ -121,7 +121,8 @@ impl Host {
         let name = format!("inet {}", self.table_name());
         let table = Table { name, objects: self.wanted.chains.clone() };
         Namespace::HOST.run("nft", &["-f", "-"], &table.replace())?;
-        self.listing = self.list();
+        // Another program may have changed it already. Its notification then causes a new attempt.
+        self.listing = self.list().filter(|listing| table.is_fully_listed(listing));
         if was_missing && self.wanted.has_managed_networks {
             connections::forget_untranslated(&self.wanted.floating);
         }

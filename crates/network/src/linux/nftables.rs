@@ -88,6 +88,13 @@ impl Table {
         script(&commands)
     }
 
+    /// Whether the output of `nft --handle list table` has as many objects and rules as the table.
+    pub fn is_fully_listed(&self, listing: &str) -> bool {
+        let chains = self.objects.iter().filter(|object| object.kind == Kind::Chain);
+        let rules: usize = chains.map(|chain| chain.items.len()).sum();
+        listing.matches("# handle ").count() == 1 + self.objects.len() + rules
+    }
+
     /// The script that rewrites only the objects that differ from those of `before`. If an object
     /// is gone, it replaces the table, because some kernels cannot delete a chain together with
     /// the map that refers to it.

@@ -113,6 +113,9 @@ fn every_change_to_the_tables_is_undone() {
         }
         repairs.get() > 20
     });
+    eventually("the last repair", || tables() == before);
+    let restorations = gateway.api.log().matches("restoring the nftables table").count();
+    assert!((1..=21).contains(&restorations), "{restorations} restorations for 21 changes");
 }
 
 #[test]
