@@ -49,7 +49,7 @@ impl Files {
         Self { api: cluster.node("a"), cluster, directory }
     }
 
-    /// Creates the load balancer anew, with the password on stdin.
+    /// Deletes the load balancer and creates it again, with the password on stdin.
     fn upload(&self, flags: &str) -> (Output, String) {
         self.api.cli(&words("lb delete shop --yes"));
         let line = format!("lb create shop --listen https:8443 --target-label a=b {flags}");
