@@ -39,7 +39,7 @@ fn assert_other_bridge_works(site: &mut Site) {
 }
 
 fn first_run(enable_firewall: &str) {
-    let mut site = Site::start();
+    let mut site = Site::start_for_guest();
     site.root(&format!("{enable_firewall}\n{OTHER_BRIDGE}\ntest ! -e /sys/module/br_netfilter"));
     assert_other_bridge_works(&mut site);
     let before = site.root(HOST_STATE);

@@ -26,6 +26,22 @@ pub struct Site {
 impl Site {
     /// The user `ana` has an SSH key, may use sudo, and has the packages in `~/dist`.
     pub fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    /// A site for the VM `web`. The emulated host can crash if a KVM guest shares its two CPUs with
+    /// other tasks, and a single CPU is too slow. So those stay on the first, and `web` gets the
+    /// second.
+    pub fn start_for_guest() -> Self {
+        let mut site = Self::start_with(&["isolcpus=1", "systemd.cpu_affinity=0-1"]);
+        site.root(
+            "systemd-run sh -c 'until pid=$$(pgrep -o -x vm-web); do sleep 3; done; \
+             sleep 3; taskset -a -p 2 $$pid'",
+        );
+        site
+    }
+
+    fn start_with(kernel_args: &[&str]) -> Self {
         let lan = Netns::create().unwrap();
         lan.run(&format!(
             "ip tuntap add tap0 mode tap
@@ -53,6 +69,7 @@ impl Site {
         config
             .kernel_args
             .extend(["net.ifnames=0", "systemd.mask=apparmor.service"].map(String::from));
+        config.kernel_args.extend(kernel_args.iter().map(ToString::to_string));
         let nic = [
             "-netdev",
             "tap,id=lan,ifname=tap0,script=no,downscript=no",
