@@ -347,6 +347,18 @@ fn image_source_is_validated() {
 }
 
 #[test]
+fn values_that_cloud_init_would_not_take_literally_are_refused() {
+    let mut world = World::single();
+    for (settings, cause) in [
+        (json!({"password": "RANDOM"}), "random one"),
+        (json!({"meta_data": "local-hostname: 1e3"}), "put it in quotes"),
+    ] {
+        let error = error_text(world.create::<Vm>("web", json!({"cloud_init": settings})));
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
 fn password_is_encrypted_and_kept() {
     let mut world = World::single();
     world.create::<Vm>("web", json!({"cloud_init": {"password": "hunter2"}})).unwrap();

@@ -50,8 +50,8 @@ pub(crate) fn attach_all(
             symlink(to, &link).map_err(io_error(&link)).map(|()| link)
         };
         release(path)?;
-        prepare_file_system(path)?;
-        link(SOURCE, path)?;
+        // The tools for ext4 would read a `?` in the pool's path as the start of options.
+        prepare_file_system(&link(SOURCE, path)?)?;
         let device = run("losetup", &["--find", "--show"], path, "")?;
         attached.push((link(DEVICE, Path::new(device.trim()))?, target.clone()));
     }

@@ -90,7 +90,11 @@ async fn prepare(guest: &Arc<Guest>, program: &ExecStart) -> Result<String> {
 /// keeps the variables out of the guest's process list.
 fn command(program: &ExecStart) -> String {
     let env = (!program.env.is_empty()).then_some("/usr/bin/env");
-    let words = env.into_iter().chain(program.env.iter().chain(&program.argv).map(String::as_str));
+    // `env` would read a program with `=` in its path as another variable.
+    let is_ambiguous = env.is_some() && program.argv[0].contains('=');
+    let shell = ["/bin/sh", "-c", r#"exec "$@""#, "sh"].into_iter().filter(|_| is_ambiguous);
+    let words = env.into_iter().chain(program.env.iter().map(String::as_str)).chain(shell);
+    let words = words.chain(program.argv.iter().map(String::as_str));
     let words: Vec<_> = words.map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect();
     format!("echo \"pid $$\" >&3\nexec {} >&8 2>&9 3>&- 8>&- 9>&-\n", words.join(" "))
 }
@@ -241,5 +245,17 @@ mod tests {
         let text = format!("exec 3> /dev/null 8>&1 9>&2\n{}", command(&program));
         let output = std::process::Command::new("/bin/sh").args(["-c", &text]).output().unwrap();
         assert_eq!(output.stdout, b"it's $x|a'b|$(c) `d`\n*||");
+    }
+
+    #[test]
+    fn a_program_with_an_equals_sign_is_not_a_variable() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("day=1");
+        std::os::unix::fs::symlink("/bin/sh", &path).unwrap();
+        let argv = [path.to_str().unwrap(), "-c", "printf $A"].map(str::to_owned).into();
+        let program = ExecStart { argv, env: vec!["A=b".into()], ..ExecStart::default() };
+        let text = format!("exec 3> /dev/null 8>&1 9>&2\n{}", command(&program));
+        let output = std::process::Command::new("/bin/sh").args(["-c", &text]).output().unwrap();
+        assert_eq!(output.stdout, b"b");
     }
 }

@@ -126,12 +126,17 @@ pub(super) fn cloud_init(
     document("user_data", &mut new.user_data, previous, user_data::normalize, user_data::check)?;
     let previous = old_text(|it| &it.meta_data);
     document("meta_data", &mut new.meta_data, previous, text::normalize, mapping)?;
+    new.meta_data.as_deref().filter(|text| Some(*text) != previous).map_or(Ok(()), check_names)?;
     let previous = old_text(|it| &it.network_config);
     document("network_config", &mut new.network_config, previous, text::normalize, mapping)?;
     if let Some(Secret::Plain(password)) = &new.password
         && password.contains(['\n', '\r', '\0'])
     {
         return Err(Error::invalid("spec.cloud_init.password", "the password must be one line"));
+    }
+    if matches!(&new.password, Some(Secret::Plain(text)) if text == "R" || text == "RANDOM") {
+        let message = "cloud-init would replace this password with a random one";
+        return Err(Error::invalid("spec.cloud_init.password", message).hint("choose another"));
     }
     new.password = request.secret(
         "spec.cloud_init.password",
@@ -158,6 +163,18 @@ fn document(
         return Err(Error::invalid(field, message));
     }
     check(text).map_err(|error| Error::invalid(field.as_str(), format!("{field} {error}")))
+}
+
+/// A name such as `1e3` is a string to cloud-init, but would be written back as `1000.0`.
+fn check_names(meta_data: &str) -> Result<()> {
+    let document = yaml::parse(meta_data).unwrap_or_default();
+    match ["instance-id", "local-hostname"].into_iter().find(|key| document[*key].is_f64()) {
+        Some(key) => Err(Error::invalid(
+            "spec.cloud_init.meta_data",
+            format!("{key} in the meta-data reads as a number; put it in quotes"),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Requires a mapping without duplicate keys that fits on the `cidata` disk when it is written.
