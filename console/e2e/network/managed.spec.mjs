@@ -61,3 +61,13 @@ test('the check names the deciding rule, and follows an edit', async () => {
   await check('22')
   await page.getByText('rule tcp:22:from=10.10.0.0/24 of security group "db" allows it').waitFor()
 })
+
+test('a network is changed and routed, and a floating IP leads to a virtual address', async () => {
+  await submit('/p/default/networks', 'Create a network', { Name: 'back', Kind: 'managed', 'IPv4 subnet': '10.11.0.0/24', Router: 'main' })
+  await submit('/p/default/networks', 'Edit app', { 'IPv4 subnet': '10.10.0.0/23', Router: 'main', 'DNS servers': '10.10.0.1 192.0.2.53' }, 'Save')
+  await page.getByRole('row').filter({ hasText: '10.10.0.0/23' }).getByText('main').waitFor()
+  await submit('/p/default/security-groups', 'Edit web', { 'Allowed traffic': 'tcp:80,443\nvrrp' }, 'Save')
+  await page.getByText(/tcp:80\s+tcp:443\s+vrrp/).waitFor()
+  await submit('/p/default/floating-ips', 'Edit shop', { VM: '', 'Virtual address': 'app:10.10.0.9' }, 'Save')
+  await page.getByText('10.10.0.9 (not in effect)').waitFor()
+})

@@ -22,8 +22,9 @@ export async function patchSpec(kind: KindName, { meta }: AnyObject, spec: objec
   cacheObject(kind, await request<AnyObject>('PATCH', objectPath(kind, meta.project ?? '', meta.name), { body: { spec }, headers }))
 }
 
-/** `from` and `to` are VM names or IP addresses. `port` is empty for ICMP. */
-export function checkConnection(project: string, from: string, to: string, protocol: string, port: string): Promise<NetworkCheck> {
-  const query = new URLSearchParams({ from, to, protocol, ...(port && { port }) })
+/** `from` and `to` are VM names or IP addresses. `number` is the port, the ICMP type (empty for a ping) or the IP protocol. */
+export function checkConnection(project: string, from: string, to: string, protocol: string, number: string): Promise<NetworkCheck> {
+  const field = protocol === 'icmp' ? 'icmp_type' : protocol === 'ip' ? 'protocol_number' : 'port'
+  const query = new URLSearchParams({ from, to, protocol, ...(number && { [field]: number }) })
   return request<NetworkCheck>('GET', `/v1/projects/${encodeURIComponent(project)}/network-check?${query}`)
 }

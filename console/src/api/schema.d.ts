@@ -6708,6 +6708,8 @@ export interface components {
             /** Format: uuid */
             network_uid: string;
             targets: components["schemas"]["FloatingIpTarget"][];
+            /** @description The host address of the virtual address. */
+            virtual_host_address?: string | null;
         };
         FloatingIpDraft: {
             meta: components["schemas"]["DraftMeta"];
@@ -6755,12 +6757,14 @@ export interface components {
             /** @description Single ports that are forwarded to VMs on the same network. */
             forwards?: components["schemas"]["FloatingIpForward"][];
             pool?: components["schemas"]["Name"] | null;
+            virtual_address?: components["schemas"]["VirtualAddress"] | null;
             vm?: components["schemas"]["Name"] | null;
         };
         FloatingIpSpecPatch: {
             address?: (string | null) | null;
             forwards?: components["schemas"]["FloatingIpForward"][] | null;
             pool?: components["schemas"]["Name"] | null;
+            virtual_address?: components["schemas"]["VirtualAddressPatch"] | null;
             vm?: components["schemas"]["Name"] | null;
         };
         FloatingIpStatus: {
@@ -7490,7 +7494,7 @@ export interface components {
             iops?: (number | null) | null;
         };
         /** @enum {string} */
-        IpProtocol: "tcp" | "udp" | "icmp" | "any";
+        IpProtocol: "tcp" | "udp" | "icmp" | "any" | "icmpv4" | "icmpv6" | "ip";
         JoinToken: {
             meta: components["schemas"]["Meta"];
             spec: components["schemas"]["JoinTokenSpec"];
@@ -8319,6 +8323,11 @@ export interface components {
         NetworkSpec: {
             /** @description For kind `bridge`: the Linux bridge, which must exist on every node that uses the network. */
             bridge?: string | null;
+            /**
+             * @description For kind `managed`: the DNS servers that guests are told to use. Defaults to the network's
+             *     own, which knows the guests' names.
+             */
+            dns_servers?: string[];
             /** @description For kind `bridge`: block spoofing, and apply security groups and bandwidth limits. */
             filter?: boolean;
             /** @description Required with `filter`: the only address blocks that guests may use on the bridge. */
@@ -8330,7 +8339,13 @@ export interface components {
              *     to 1450.
              */
             mtu?: number | null;
-            /** @description For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's. */
+            router?: components["schemas"]["Name"] | null;
+            /** @description For kind `managed`: the domains that guests search after `NAME.internal`. */
+            search_domains?: string[];
+            /**
+             * @description For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's. It
+             *     can change only to a larger subnet with the same start.
+             */
             subnet?: string | null;
             /** @description For kind `managed`: an optional IPv6 /64. */
             subnet6?: string | null;
@@ -8342,10 +8357,13 @@ export interface components {
         };
         NetworkSpecPatch: {
             bridge?: (string | null) | null;
+            dns_servers?: string[] | null;
             filter?: boolean | null;
             guest_addresses?: string[] | null;
             kind?: components["schemas"]["NetworkKind"] | null;
             mtu?: (number | null) | null;
+            router?: components["schemas"]["Name"] | null;
+            search_domains?: string[] | null;
             subnet?: (string | null) | null;
             subnet6?: (string | null) | null;
             vlan?: (number | null) | null;
@@ -8474,6 +8492,11 @@ export interface components {
             /** @description The part of `memory` that the kernel has set aside as 2 MiB pages. */
             huge_pages?: components["schemas"]["Bytes"];
             hypervisors: components["schemas"]["HypervisorReport"][];
+            /**
+             * @description The daemon lacks root or `nft`, so the other nodes accept no VXLAN packets from this one.
+             *     Absent before cluster version 5.
+             */
+            lacks_packet_filter?: boolean;
             memory: components["schemas"]["Bytes"];
             /** @description Human-readable warnings about this node, such as missing KVM, or no cgroups without root. */
             remarks?: string[];
@@ -8704,6 +8727,11 @@ export interface components {
         Platform: {
             /** @description The versioned machine type, such as `pc-q35-7.2`. */
             machine_type: string;
+            /**
+             * @description The MTU that each NIC has announced to the guest; 1500 if it announces none. Empty until it
+             *     has been read from the guest's process, and before cluster version 5.
+             */
+            nic_mtus?: number[];
             /** @description The guest reports kernel panics through a PCI device; otherwise through an ISA device. */
             pvpanic_pci: boolean;
         };
@@ -10319,6 +10347,16 @@ export interface components {
             group?: components["schemas"]["Name"] | null;
             /**
              * Format: int32
+             * @description Absent means all codes of the type.
+             */
+            icmp_code?: number | null;
+            /**
+             * Format: int32
+             * @description For protocols `icmpv4` and `icmpv6`. Absent means all types.
+             */
+            icmp_type?: number | null;
+            /**
+             * Format: int32
              * @description The last port of a range.
              */
             last_port?: number | null;
@@ -10328,6 +10366,11 @@ export interface components {
              */
             port?: number | null;
             protocol: components["schemas"]["IpProtocol"];
+            /**
+             * Format: int32
+             * @description For protocol `ip`: the IP protocol, such as 47 for GRE.
+             */
+            protocol_number?: number | null;
         };
         /**
          * @description The unit of a series.
@@ -11323,6 +11366,17 @@ export interface components {
             max_cpus?: (number | null) | null;
             max_memory?: components["schemas"]["Bytes"] | null;
             utilization?: number | null;
+        };
+        /** @description An address that guests move among themselves, as with VRRP. Their NICs must allow it. */
+        VirtualAddress: {
+            address: string;
+            /** @description A managed network. */
+            network: components["schemas"]["Name"];
+        };
+        /** @description An address that guests move among themselves, as with VRRP. Their NICs must allow it. */
+        VirtualAddressPatch: {
+            address?: string;
+            network?: components["schemas"]["Name"];
         };
         Vm: {
             meta: components["schemas"]["Meta"];
@@ -20049,10 +20103,14 @@ export interface operations {
                 from: string;
                 /** @description A VM's name or an IP address. */
                 to: string;
-                /** @description Defaults to tcp with a port, and to icmp without one. */
-                protocol?: "tcp" | "udp" | "icmp";
+                /** @description Defaults to tcp with a port, ip with a number, or else icmp. */
+                protocol?: "tcp" | "udp" | "icmp" | "ip";
                 /** @description The destination port. */
                 port?: number;
+                /** @description The IP protocol, for protocol ip. */
+                protocol_number?: number;
+                /** @description The type of ICMP or ICMPv6. Defaults to an echo request. */
+                icmp_type?: number;
             };
             header?: never;
             path: {

@@ -8,6 +8,7 @@ pub mod nic;
 pub mod port;
 pub mod security_group;
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
@@ -23,14 +24,14 @@ use crate::output;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, labels, lines, one_line, text};
-use crate::verbs::{Help, NoFlags, Resource};
+use crate::verbs::{Help, Resource};
 
 impl Resource for Network {
     const HELP: Help = Help {
         placeholder: "NETWORK",
         create: "Create a managed network with --subnet, a bridged one, or a user-mode (NAT) one",
         list: "List networks",
-        set: "Change the labels of a network",
+        set: "Change the subnet, MTU, DNS settings, router or labels of a network",
         delete: "Delete unused networks",
     };
     const COLUMNS: &'static [Column<Object<Self>>] = &[
@@ -42,6 +43,9 @@ impl Resource for Network {
         Column::new("Subnet", |network| text(&network.spec.subnet)),
         Column::detail("IPv6 subnet", |network| text(&network.spec.subnet6)),
         Column::detail("MTU", |network| text(&network.status.mtu.or(network.spec.mtu))),
+        Column::detail("DNS servers", |network| text(&network.spec.dns_servers)),
+        Column::detail("Search domains", |network| text(&network.spec.search_domains)),
+        Column::detail("Router", |network| text(&network.spec.router)),
         Column::detail("Gateway", |network| {
             text(&network.status.gateway.as_ref().map(|gateway| &gateway.node))
         }),
@@ -59,7 +63,7 @@ impl Resource for Network {
         Column::UID,
     ];
     type Create = CreateFlags;
-    type Set = NoFlags;
+    type Set = SetFlags;
 
     fn create_spec(flags: &CreateFlags) -> Result<Value> {
         let mut spec = match (&flags.bridge, flags.subnets.is_empty()) {
@@ -79,6 +83,24 @@ impl Resource for Network {
         put(&mut spec, "filter", flags.filter.then_some(true));
         if !flags.guest_addresses.is_empty() {
             spec["guest_addresses"] = json!(flags.guest_addresses);
+        }
+        flags.managed.put(&mut spec);
+        Ok(spec)
+    }
+
+    fn set_spec(flags: &SetFlags) -> Result<Value> {
+        let mut spec = json!({});
+        put(&mut spec, "subnet", flags.subnet.map(|subnet| subnet.to_string()));
+        put(&mut spec, "mtu", flags.mtu);
+        flags.managed.put(&mut spec);
+        let cleared = [
+            ("mtu", flags.no_mtu),
+            ("dns_servers", flags.dns.no_dns_servers),
+            ("search_domains", flags.dns.no_search_domains),
+            ("router", flags.no_router),
+        ];
+        for (field, _) in cleared.into_iter().filter(|(_, is_cleared)| *is_cleared) {
+            spec[field] = Value::Null;
         }
         Ok(spec)
     }
@@ -105,6 +127,64 @@ pub struct CreateFlags {
     /// MTU of a managed network [default: what the nodes' links allow, up to 1450]
     #[arg(long, value_name = "BYTES", requires = "subnets")]
     mtu: Option<u32>,
+    #[command(flatten)]
+    managed: ManagedFlags,
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+pub struct SetFlags {
+    /// Larger IPv4 subnet with the same start (10.10.0.0/22)
+    #[arg(long, value_name = "CIDR", value_parser = typed::<Cidr>)]
+    subnet: Option<Cidr>,
+    /// MTU of the guests, at the latest from their next start
+    #[arg(long, value_name = "BYTES")]
+    mtu: Option<u32>,
+    /// Derive the MTU from the nodes' links
+    #[arg(long, conflicts_with = "mtu")]
+    no_mtu: bool,
+    #[command(flatten)]
+    managed: ManagedFlags,
+    #[command(flatten)]
+    dns: ClearDnsFlags,
+    /// Stop routing to and from other networks
+    #[arg(long, conflicts_with = "router")]
+    no_router: bool,
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+struct ManagedFlags {
+    /// DNS server for the guests [default: the network's own]; may be repeated
+    #[arg(long = "dns-server", value_name = "ADDRESS")]
+    dns_servers: Vec<IpAddr>,
+    /// Domain that guests search after NETWORK.internal; may be repeated
+    #[arg(long = "search-domain", value_name = "DOMAIN")]
+    search_domains: Vec<String>,
+    /// Route between all networks of the project that name this router
+    #[arg(long, value_name = "NAME")]
+    router: Option<String>,
+}
+
+impl ManagedFlags {
+    fn put(&self, spec: &mut Value) {
+        if !self.dns_servers.is_empty() {
+            spec["dns_servers"] = json!(self.dns_servers);
+        }
+        if !self.search_domains.is_empty() {
+            let domains = self.search_domains.iter().map(|domain| domain.trim_end_matches('.'));
+            spec["search_domains"] = domains.collect();
+        }
+        put(spec, "router", self.router.as_deref());
+    }
+}
+
+#[derive(Debug, Clone, Args, Serialize)]
+struct ClearDnsFlags {
+    /// Use the network's own DNS server
+    #[arg(long, conflicts_with = "dns_servers")]
+    no_dns_servers: bool,
+    /// Remove the search domains
+    #[arg(long, conflicts_with = "search_domains")]
+    no_search_domains: bool,
 }
 
 /// Patches an object's spec, unless the object has changed since it was read.

@@ -15,4 +15,4 @@ pub use list::ListArgs;
 pub use logs::LogArgs;
 pub use rename::{RenamableCommand, RenameArgs, rename};
 pub use selector::Selector;
-pub use standard::{Help, NoFlags, Resource, StandardCommand};
+pub use standard::{Help, Resource, StandardCommand};

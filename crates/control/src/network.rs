@@ -3,29 +3,30 @@
 mod address_pool;
 mod allocate;
 pub mod balancer;
+mod change;
 pub mod check;
 pub mod default;
 pub mod floating_ip;
 pub(crate) mod host_ports;
 pub(crate) mod nic;
 pub(crate) mod port;
+mod router;
 pub(crate) mod routing;
 mod security_group;
 
 use novacron_model::network::routing::{SEGMENT, Segment};
-use novacron_model::network::{NetworkKind, addressing};
+use novacron_model::network::{NetworkKind, NetworkSpec, addressing};
 use novacron_model::request::Draft;
 use novacron_model::tenancy::quota::{QuotaResource, QuotaSpec};
 use novacron_model::{Code, Error, Name, Network, Object, Project, Result, key, network};
-use novacron_store::version::MANAGED_NETWORKS;
+use novacron_store::version::{MANAGED_NETWORKS, NETWORK_SETTINGS};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
-    Admitted, DeleteOptions, ProjectRef, Request, Resource, display_keys, immutable_field,
-    project_row,
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, display_keys, project_row,
 };
 use crate::cluster::member::version;
-use crate::index::{self, OPEN, row};
+use crate::index::{self, OPEN, Row, row};
 
 /// Index of taken addresses: `NETWORK_UID/ADDRESS` on ports, `ADDRESS` on floating IPs.
 const ADDRESS: &str = "address";
@@ -45,11 +46,17 @@ impl Resource for Network {
             let feature = "a managed, tagged or filtered network";
             version::require(request.state, MANAGED_NETWORKS, feature)?;
         }
+        let NetworkSpec { dns_servers, search_domains, router, .. } = &draft.spec;
+        if !dns_servers.is_empty() || !search_domains.is_empty() || router.is_some() {
+            let feature = "a network with a router or DNS settings";
+            version::require(request.state, NETWORK_SETTINGS, feature)?;
+        }
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let network =
             Object::<Self> { meta, spec: draft.spec, status: network::NetworkStatus::default() };
-        request.put_new(&mut txn, &network, vec![project_row(&request.project_ref()?)])?;
+        let rows = spec_rows(request, &mut txn, &network)?;
+        request.put_new(&mut txn, &network, rows)?;
         if network.spec.kind == NetworkKind::Managed {
             assign_number(request, &mut txn, &network)?;
         }
@@ -61,23 +68,23 @@ impl Resource for Network {
     }
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
-        let (old, new) = (&old.spec, &new.spec);
-        let fields = [
-            ("spec.kind", old.kind == new.kind),
-            ("spec.bridge", old.bridge == new.bridge),
-            ("spec.vlan", old.vlan == new.vlan),
-            ("spec.filter", old.filter == new.filter),
-            ("spec.guest_addresses", old.guest_addresses == new.guest_addresses),
-            ("spec.subnet", old.subnet == new.subnet),
-            ("spec.subnet6", old.subnet6 == new.subnet6),
-            ("spec.mtu", old.mtu == new.mtu),
-        ];
-        match fields.into_iter().find(|(_, same)| !same) {
-            Some((field, _)) => {
-                Err(immutable_field(field).hint("create another network, and move the NICs to it"))
-            }
-            None => Ok(()),
+        if old.spec == new.spec { Ok(()) } else { change::check(&old.spec, &new.spec) }
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
+        Self::check_change(old, &new)?;
+        let mut txn = Txn::new();
+        let mut rows = None;
+        if old.spec != new.spec {
+            version::require(request.state, NETWORK_SETTINGS, "changing a network")?;
+            rows = Some(spec_rows(request, &mut txn, &new)?);
         }
+        request.put_changed(&mut txn, old, &new, rows)?;
+        Ok(Admitted::done(txn))
     }
 
     fn delete(
@@ -100,6 +107,14 @@ impl Resource for Network {
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }
+}
+
+/// Admits the network to its router, and returns the index rows of its spec.
+fn spec_rows(request: &Request<'_>, txn: &mut Txn, network: &Object<Network>) -> Result<Vec<Row>> {
+    let project = request.project_ref()?;
+    router::admit(request.state, txn, &project, network)?;
+    let routed = network.spec.router.as_ref().map(|name| network::router_row(project.uid, name));
+    Ok([project_row(&project)].into_iter().chain(routed).collect())
 }
 
 /// The keys of all managed networks.

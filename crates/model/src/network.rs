@@ -6,12 +6,15 @@ pub mod addressing;
 pub mod balancer;
 pub mod check;
 mod cidr;
+pub mod dns;
 pub mod floating_ip;
 pub mod host_ports;
 pub mod port;
 pub mod routing;
 pub mod security_group;
 mod validate;
+
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -35,6 +38,8 @@ pub const NODES: &str = "nodes";
 
 /// The largest MTU that a managed network derives: Ethernet's 1500 bytes less the VXLAN headers.
 pub const DEFAULT_MTU: u32 = 1450;
+/// The largest MTU of a managed network.
+pub const MTU_MAX: u32 = 8950;
 /// The smallest MTUs that guests accept.
 const IPV4_MTU_MIN: u32 = 576;
 const IPV6_MTU_MIN: u32 = 1280;
@@ -45,6 +50,13 @@ pub const ATTACHED_INDEX: &str = "attached-to-network";
 pub const PORT_VM_INDEX: &str = "port-of-vm";
 /// The index of [`access_row`].
 pub const ACCESS_INDEX: &str = "network-access";
+/// The index of [`router_row`].
+const ROUTER_INDEX: &str = "network-router";
+
+/// The index row of the networks that have this router.
+pub fn router_row(project: Uuid, router: &Name) -> (String, String) {
+    (ROUTER_INDEX.to_owned(), format!("{project}/{router}"))
+}
 
 /// An index row that makes a node set up a managed network although it has none of its ports, so
 /// that the node can connect to their host addresses.
@@ -120,7 +132,8 @@ pub struct NetworkSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>, max_items = 16)]
     pub guest_addresses: Vec<Cidr>,
-    /// For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's.
+    /// For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's. It
+    /// can change only to a larger subnet with the same start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub subnet: Option<Cidr>,
@@ -133,6 +146,20 @@ pub struct NetworkSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1280, maximum = 8950)]
     pub mtu: Option<u32>,
+    /// For kind `managed`: the DNS servers that guests are told to use. Defaults to the network's
+    /// own, which knows the guests' names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "address::canonical_list")]
+    #[schema(value_type = Vec<String>, max_items = 3)]
+    pub dns_servers: Vec<IpAddr>,
+    /// For kind `managed`: the domains that guests search after `NAME.internal`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 5)]
+    pub search_domains: Vec<String>,
+    /// For kind `managed`: a name of your choice. Traffic is routed between the project's networks
+    /// that have the same one, and their subnets must not overlap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub router: Option<Name>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

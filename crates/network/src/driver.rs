@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
@@ -21,6 +21,11 @@ use crate::linux::{VXLAN_PORT, own_addresses};
 pub trait NetworkDriver: Send + Sync + 'static {
     /// Checks that this node has the privileges and programs for networks with ports.
     fn check(&self) -> Result<()>;
+
+    /// Whether this node can keep its guests from forging VXLAN packets.
+    fn can_filter(&self) -> bool {
+        true
+    }
 
     /// The node's IPv4 addresses that an address pool could contain, sorted and without its
     /// floating IPs. Empty if they cannot be read.
@@ -104,6 +109,8 @@ pub struct NodeNetworks {
     pub networks: Vec<NetworkConfig>,
     /// The underlay addresses of all cluster members.
     pub members: BTreeSet<Ipv4Addr>,
+    /// Those of `members` from which no VXLAN packet is accepted.
+    pub excluded: BTreeSet<Ipv4Addr>,
     /// The cluster has a managed network.
     pub has_managed_networks: bool,
     /// The underlay addresses of the other members, if a managed network exists.
@@ -163,7 +170,9 @@ pub struct NetworkConfig {
     pub uplink: Uplink,
     /// The ports on all nodes.
     pub ports: Vec<PortConfig>,
-    /// The rules of the security groups of this node's ports.
+    /// The ports of the networks in [`Overlay::linked`].
+    pub routed_ports: Vec<PortConfig>,
+    /// The rules of the security groups of this node's ports, and of ports with allowed addresses.
     pub groups: BTreeMap<Name, Vec<SecurityRule>>,
     /// The driver fills this in.
     pub host: HostAddresses,
@@ -218,6 +227,42 @@ pub struct Overlay {
     pub peers: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// This node's underlay address; `None` while it has no peers to advertise one to.
     pub underlay: Option<Ipv4Addr>,
+    /// The DNS servers that guests are told to use instead of the router.
+    pub dns_servers: Vec<IpAddr>,
+    /// The guests' DNS search list.
+    pub search: Vec<String>,
+    /// The other networks of its router.
+    pub routed: Vec<RoutedNetwork>,
+    /// This node has a port on a network of the router, and so has all of them.
+    pub is_routing: bool,
+}
+
+impl Overlay {
+    /// The networks that this one has links to on this node.
+    pub fn linked(&self) -> &[RoutedNetwork] {
+        if self.is_routing { &self.routed } else { &[] }
+    }
+
+    /// The IPv4 subnets in which the router looks for guests: its own and the routed ones.
+    pub fn subnets(&self) -> Vec<Cidr> {
+        [self.subnet].into_iter().chain(self.routed.iter().map(|routed| routed.subnet)).collect()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RoutedNetwork {
+    pub uid: Uuid,
+    pub name: Name,
+    pub number: u16,
+    pub subnet: Cidr,
+    pub subnet6: Option<Cidr>,
+}
+
+impl RoutedNetwork {
+    /// Its subnets that the guests of another network can reach.
+    pub fn subnets(&self, from: &Overlay) -> impl Iterator<Item = Cidr> + use<> {
+        [self.subnet].into_iter().chain(self.subnet6.filter(|_| from.subnet6.is_some()))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use std::io;
 
 use futures::FutureExt;
 use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
+use novacron_model::network::MTU_MAX;
 use novacron_model::{Error, Result};
 use rtnetlink::packet_route::link::{
     AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoKind, LinkAttribute, LinkInfo, LinkMessage,
@@ -155,7 +156,10 @@ impl Links {
 
     /// Attaches a tap. Sets the MTU first, because a bridge adopts the lowest MTU of its ports.
     async fn attach_to(&self, index: u32, name: &str, bridge: &Link) -> Result<()> {
-        let sized = LinkUnspec::new_with_index(index).mtu(bridge.mtu).build();
+        // A guest that migrates may have an earlier, larger MTU of its network.
+        let is_own_bridge = self.namespace.descriptor().is_some();
+        let mtu = if is_own_bridge { bridge.mtu.max(MTU_MAX) } else { bridge.mtu };
+        let sized = LinkUnspec::new_with_index(index).mtu(mtu).build();
         self.set(sized, name).await?;
         let plugged = LinkUnspec::new_with_index(index).controller(bridge.index).up().build();
         self.set(plugged, name).await

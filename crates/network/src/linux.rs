@@ -5,7 +5,8 @@
 //!   node                    namespace of a managed network
 //!   ncuN ────── veth ────── up0 ── router ── br0 ──┬── taps of the guests
 //!                                    │             └── vx0 ── VXLAN: the guests' frames
-//!                                    └── rt0 ───────────────── VXLAN: router to router
+//!                                    ├── rt0 ───────────────── VXLAN: router to router
+//!                                    └── netM ── veth ──────── a routed network on this node
 //! ```
 //!
 //! Every node has the router's address. Outbound traffic crosses `rt0` to the gateway node.
@@ -14,6 +15,7 @@
 //!
 //! * `process`: the process that keeps a namespace alive.
 //! * `overlay`, `bridged`: the links of the two kinds of uplink.
+//! * `router_links`: the links between routed networks.
 //! * `port_rules`, `router_rules`, `host_rules`: the rulesets, which `nftables` changes atomically.
 //! * `dnsmasq`: DHCP, router advertisements and DNS.
 //! * `host`: the node's rules, floating IPs and Docker's firewall.
@@ -36,6 +38,7 @@ mod port_rules;
 mod probe;
 mod process;
 mod resolvers;
+mod router_links;
 mod router_rules;
 mod ruleset_events;
 
@@ -49,11 +52,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_model::network::addressing::RESERVED;
+pub use novacron_model::network::addressing::VXLAN_PORT;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
 use crate::driver::{
-    Failures, HostAddresses, Inspection, NetworkConfig, NetworkDriver, NodeNetworks, Uplink,
+    Failures, HostAddresses, Inspection, NetworkConfig, NetworkDriver, NodeNetworks, Overlay,
+    Uplink,
 };
 use crate::namespace::{self, Namespace};
 use host::Host;
@@ -65,9 +70,6 @@ pub(crate) use overlay::UPLINK_PREFIX;
 use process::Holder;
 pub use resolvers::DNS_RELAY;
 use resolvers::Resolvers;
-
-/// The UDP port of VXLAN.
-pub const VXLAN_PORT: u16 = 4789;
 
 /// Returns the user id of a VM's guest process.
 pub type GuestUser = fn(Uuid) -> u32;
@@ -86,6 +88,8 @@ pub struct HostOptions {
 pub struct LinuxNetworks {
     state: Arc<Mutex<State>>,
     guests_are_root: bool,
+    /// Exists while the node may have a table.
+    table_marker: PathBuf,
 }
 
 impl LinuxNetworks {
@@ -97,8 +101,9 @@ impl LinuxNetworks {
         });
         let tag = format!("{hash:08x}");
         let public_dir = Path::new("/run").join(format!("novacron-{tag}"));
+        let table_marker = dir.join("host");
         let state = State {
-            host: Host::new(dir.join("host"), tag, options.guest_user, options.block_loopback),
+            host: Host::new(table_marker.clone(), tag, options.guest_user, options.block_loopback),
             outbound: Outbound::new(&dir, options.manage_firewall),
             resolvers: None,
             addresses: None,
@@ -107,7 +112,11 @@ impl LinuxNetworks {
             dir,
             public_dir,
         };
-        Self { state: Arc::new(Mutex::new(state)), guests_are_root: options.guest_user.is_none() }
+        Self {
+            state: Arc::new(Mutex::new(state)),
+            guests_are_root: options.guest_user.is_none(),
+            table_marker,
+        }
     }
 
     /// Removes the processes, links and rules that a daemon has left for this data directory.
@@ -164,6 +173,12 @@ fn unreserved_addresses() -> Result<Vec<Ipv4Addr>> {
 impl NetworkDriver for LinuxNetworks {
     fn check(&self) -> Result<()> {
         Self::check_requirements()
+    }
+
+    /// A table outlasts the removal of `nft`. If it is lost too, loading it fails, and no guest with
+    /// a user-mode NIC starts.
+    fn can_filter(&self) -> bool {
+        Self::can_filter() || (is_privileged() && self.table_marker.exists())
     }
 
     async fn node_addresses(&self) -> Vec<Ipv4Addr> {
@@ -236,6 +251,8 @@ struct Instance {
     holder: Holder,
     /// The configuration that is in effect.
     applied: Option<NetworkConfig>,
+    /// The overlay for which the links to routed networks are complete.
+    linked: Option<Overlay>,
 }
 
 impl State {
@@ -267,6 +284,11 @@ impl State {
         for network in &desired.networks {
             let result = Self::require(&protected).and_then(|()| self.ensure(network, repair));
             if let Err(error) = result {
+                failures.networks.insert(network.uid, error);
+            }
+        }
+        for network in &desired.networks {
+            if let Err(error) = self.link(network) {
                 failures.networks.insert(network.uid, error);
             }
         }
@@ -330,17 +352,35 @@ impl State {
 
     fn ensure(&mut self, network: &NetworkConfig, repair: bool) -> Result<()> {
         let previous = self.instances.remove(&network.uid);
-        let (holder, applied) = previous.map(|it| (it.holder, it.applied)).unzip();
+        let (holder, known) = previous.map(|old| (old.holder, (old.applied, old.linked))).unzip();
         let files = self.files(network.uid);
         let holder = match holder {
             Some(holder) if holder.is_alive() => holder,
             lost => Holder::adopt_or_start(&files.dir, lost, files.process().pid())?,
         };
-        let applied = applied.flatten().filter(|_| !repair);
+        let (applied, linked) = known.filter(|_| !repair).unwrap_or_default();
         let result = self.configure(&holder, network, applied.as_ref());
         let applied = result.is_ok().then(|| network.clone());
-        self.instances.insert(network.uid, Instance { holder, applied });
+        self.instances.insert(network.uid, Instance { holder, applied, linked });
         result
+    }
+
+    /// Connects a network to the others of its router, once the rules of both are in effect.
+    fn link(&mut self, network: &NetworkConfig) -> Result<()> {
+        let in_effect =
+            |uid: Uuid| self.instances.get(&uid).filter(|found| found.applied.is_some());
+        let Some((instance, overlay)) = in_effect(network.uid).zip(network.overlay()) else {
+            return Ok(());
+        };
+        if instance.linked.as_ref() == Some(overlay) {
+            return Ok(());
+        }
+        router_links::ensure(&instance.holder, overlay, |uid| Some(&in_effect(uid)?.holder))?;
+        let is_complete = overlay.linked().iter().all(|routed| in_effect(routed.uid).is_some());
+        if let Some(instance) = self.instances.get_mut(&network.uid) {
+            instance.linked = is_complete.then(|| overlay.clone());
+        }
+        Ok(())
     }
 
     fn remove(&mut self, uid: Uuid) -> Result<()> {
@@ -350,8 +390,10 @@ impl State {
         if let Some(holder) = &holder {
             // A tap can keep the namespace alive, but must not keep its uplinks.
             let links = link_names(&holder.namespace)?;
-            let uplinks = ["vx0", "rt0", "up0", "lan0"].into_iter();
-            let present = uplinks.filter(|name| links.iter().any(|link| link == name));
+            let present = links.iter().filter(|name| {
+                ["vx0", "rt0", "up0", "lan0"].contains(&name.as_str())
+                    || name.starts_with(router_links::LINK_PREFIX)
+            });
             let deletions: Vec<_> = present.map(|name| format!("link delete {name}")).collect();
             holder.namespace.batch("ip", &[], &deletions)?;
         }

@@ -5,7 +5,7 @@
 //! | `meta-data` | instance id, host name and SSH keys; the user's meta-data overrides them |
 //! | `user-data` | the user's text, unchanged |
 //! | `vendor-data` | the password and the script that sets up the guest agent, if requested |
-//! | `network-config` | the user's text; without it cloud-init uses DHCP |
+//! | `network-config` | the user's text, or DHCP on several NICs; without it, DHCP on the first |
 //!
 //! cloud-init merges user data over vendor data, so the user's settings take precedence whatever
 //! the format of the user data.

@@ -73,6 +73,15 @@ pub const BALANCER_TARGET_TLS: u32 = 5;
 pub const SHARED_ACME_KEY: u32 = 5;
 /// Added the ports that a node reserves, and those that it offers to tenants.
 pub const HOST_PORT_POLICY: u32 = 5;
+/// Added the DNS settings and the router of a network, changes of its MTU and subnet, and the
+/// record of the MTUs that a running guest knows.
+pub const NETWORK_SETTINGS: u32 = 5;
+/// Added rules for ICMP types and for any IP protocol.
+pub const RULE_PROTOCOLS: u32 = 5;
+/// Added floating IPs that lead to a virtual address.
+pub const VIRTUAL_ADDRESSES: u32 = 5;
+/// Added the exclusion of nodes without a packet filter from the overlay.
+pub const OVERLAY_EXCLUSION: u32 = 5;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -6,6 +6,8 @@ import { isFiltered, PortFields } from '../networks/PortFields'
 import { portForm } from '../networks/portForm'
 import type { PartProps } from './LaunchPage'
 
+const isLaterNic = (field: string): boolean => /^spec\.nics\[[1-9]/.test(field)
+
 export function Networking({ form, set, errors, project }: PartProps & { project: string }) {
   const networks = useList('network', project).data?.items ?? []
   const preferred = useList('project', '').data?.items.find((item) => item.meta.name === project)?.spec.default_network
@@ -14,14 +16,14 @@ export function Networking({ form, set, errors, project }: PartProps & { project
   const chosen = named(form.network || fallback)
   const bridge = chosen?.spec.bridge ?? undefined
   const isPortField = (field: string) => Object.keys(portForm()).some((name) => field.endsWith(`.${name}`))
-  const nic = Object.entries(errors).find(([field]) => field.startsWith('spec.nics') && !isPortField(field))?.[1]
+  const nic = Object.entries(errors).find(([field]) => field.startsWith('spec.nics') && !isPortField(field) && !isLaterNic(field))?.[1]
   return (
     <section className="space-y-4">
       <h2 className="text-base font-semibold">Network</h2>
       <div className="grid max-w-2xl gap-3 sm:grid-cols-2">
         <SelectField
-          label="Network" value={form.network} hint={bridge && `On bridge ${bridge}: the guest gets a LAN address by DHCP`}
-          onChange={(event) => set({ network: event.target.value, port: undefined, ...(onBridge(networks, event.target.value) && { ports: '' }) })}
+          label="Network" value={form.network === fallback ? '' : form.network} hint={bridge && `On bridge ${bridge}: the guest gets a LAN address by DHCP`}
+          onChange={(event) => set({ network: event.target.value || (form.moreNetworks ? fallback : ''), port: undefined, ...(onBridge(networks, event.target.value) && { ports: '' }) })}
           options={[{ value: '', label: fallback === 'user' ? 'user (NAT with port forwarding)' : `${fallback} (default)` }, ...networks.filter((item) => item.meta.name !== fallback).map((item) => ({ value: item.meta.name, label: networkLabel(item) }))]}
         />
         <TextField
@@ -30,6 +32,11 @@ export function Networking({ form, set, errors, project }: PartProps & { project
           onChange={(event) => set({ ports: event.target.value })}
         />
         {isFiltered(chosen) && <PortFields form={form.port ?? portForm()} set={(port) => set({ port })} errorOf={(field) => Object.entries(errors).find(([name]) => name.startsWith('spec.nics') && name.endsWith(`.${field}`))?.[1]} />}
+        <TextField
+          label="Further NICs" value={form.moreNetworks} placeholder="backend storage" hint="One network for each. The first NIC has the default route"
+          error={Object.entries(errors).find(([field]) => isLaterNic(field))?.[1]}
+          onChange={(event) => set({ moreNetworks: event.target.value, network: form.network || fallback })}
+        />
       </div>
     </section>
   )

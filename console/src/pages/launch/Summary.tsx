@@ -28,7 +28,7 @@ export function Summary({ form, image, hasDisk }: { form: LaunchForm; image: Ima
           ['Memory', size(form.memory)],
           ['Disk', disk],
           ['Access', form.empty || iso ? 'serial console and screen' : access || noAccess],
-          ['Network', [form.network || 'user', form.ports.trim()].filter(Boolean).join(', ')],
+          ['Network', [form.network || 'user', form.moreNetworks.trim(), form.ports.trim()].filter(Boolean).join(', ')],
           ['Machine', machine],
           ['Restart', words(form.restart)],
         ]}

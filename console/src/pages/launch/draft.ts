@@ -4,6 +4,7 @@ import { bytesFlag } from '../../components/format'
 import { parseQuantity, readQuantity } from '../../components/quantity'
 import { requestsOf, type Counts } from '../devices/DeviceCounts'
 import { portSettings, type PortForm } from '../networks/portForm'
+import { wordsOf } from '../networks/syntax'
 
 export interface LaunchForm {
   /** Its name, or an entry of the catalogue such as `debian/12`. */
@@ -21,6 +22,8 @@ export interface LaunchForm {
   password: string
   userData: string
   network: string
+  /** The networks of the NICs after the first, separated by spaces. */
+  moreNetworks: string
   ports: string
   /** Only on a managed or filtered network. */
   port?: PortForm
@@ -58,7 +61,7 @@ export const SIZES: Size[] = [
 
 export const EMPTY_FORM: LaunchForm = {
   image: '', whole: false, empty: false, name: '', size: 'M', cpus: '2', memory: '2GiB', disk: '20GiB', sshKey: '', password: '', userData: '',
-  network: '', ports: '', pool: '', restart: 'on_failure', ha: 'none', preset: 'linux', firmware: 'bios', cpuModel: 'baseline', tpm: false, boot: '', numa: 'preferred',
+  network: '', moreNetworks: '', ports: '', pool: '', restart: 'on_failure', ha: 'none', preset: 'linux', firmware: 'bios', cpuModel: 'baseline', tpm: false, boot: '', numa: 'preferred',
   profile: 'balanced', pinned: false, devices: {}, guestAgent: '', labels: '',
 }
 
@@ -110,8 +113,9 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   if (order.length > 0) spec.boot = order
   if (iso) spec.cdroms = [{ name: 'cd0', image: form.image }]
   if (size || (hasDisk && form.pool && !form.empty)) spec.disks = [{ name: 'root', size, pool: form.pool || undefined }]
-  if (form.network || form.port || (Array.isArray(ports) && ports.length > 0))
-    spec.nics = [{ network: form.network || undefined, ports: Array.isArray(ports) ? ports : [], ...(form.port && portSettings(form.port)) }]
+  const moreNics = wordsOf(form.moreNetworks).map((network) => ({ network }))
+  if (form.network || form.port || moreNics.length > 0 || (Array.isArray(ports) && ports.length > 0))
+    spec.nics = [{ network: form.network || undefined, ports: Array.isArray(ports) ? ports : [], ...(form.port && portSettings(form.port)) }, ...moreNics]
   const cloud = form.empty || iso ? {} : cloudInit(form, keys)
   if (Object.keys(cloud).length > 0) spec.cloud_init = cloud
   const meta: VmDraft['meta'] = { name: form.name }
@@ -175,7 +179,7 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   if (iso) flag('--iso', form.image)
   if (hasDisk && form.disk.trim()) flag('--disk', sizeFlag(form.disk))
   for (const port of form.ports.split(/[\s,]+/).filter(Boolean)) flag('--port', port)
-  if (form.network) flag('--network', form.network)
+  for (const network of wordsOf(`${form.network} ${form.moreNetworks}`)) flag('--network', network)
   const port = form.port && portSettings(form.port)
   if (port?.ip) flag('--ip', port.ip)
   for (const group of port?.security_groups ?? []) flag('--security-group', group)

@@ -7,22 +7,23 @@ import { Panel } from '../../components/Page'
 import { ProblemBox } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 
-const PROTOCOLS = ['tcp', 'udp', 'icmp'].map((value) => ({ value, label: value }))
+const PROTOCOLS = ['tcp', 'udp', 'icmp', 'ip'].map((value) => ({ value, label: value === 'ip' ? 'other' : value }))
+const NUMBER_LABELS: Record<string, string> = { icmp: 'Type', ip: 'Number' }
 
 export function ConnectionCheck({ project, vms }: { project: string; vms: string[] }) {
   const names = useId()
-  const [form, setForm] = useState({ from: '', to: '', protocol: 'tcp', port: '' })
+  const [form, setForm] = useState({ from: '', to: '', protocol: 'tcp', number: '' })
   const [outcome, setOutcome] = useState<{ result?: NetworkCheck; problem?: Problem }>({})
   const isIcmp = form.protocol === 'icmp'
   const field = (name: keyof typeof form) => ({
     value: form[name],
     onChange: (event: { target: { value: string } }) => {
-      setForm({ ...form, [name]: event.target.value.trim() })
+      setForm({ ...form, ...(name === 'protocol' && NUMBER_LABELS[event.target.value] !== NUMBER_LABELS[form.protocol] && { number: '' }), [name]: event.target.value.trim() })
       setOutcome({})
     },
   })
   const run = () =>
-    checkConnection(project, form.from, form.to, form.protocol, isIcmp ? '' : form.port).then(
+    checkConnection(project, form.from, form.to, form.protocol, form.number).then(
       (result) => setOutcome({ result }),
       (error: unknown) => setOutcome({ problem: asProblem(error) }),
     )
@@ -39,8 +40,8 @@ export function ConnectionCheck({ project, vms }: { project: string; vms: string
         <TextField label="From" list={names} placeholder="VM or address" {...field('from')} />
         <TextField label="To" list={names} placeholder="VM or address" {...field('to')} />
         <SelectField label="Protocol" options={PROTOCOLS} {...field('protocol')} />
-        <TextField label="Port" inputMode="numeric" disabled={isIcmp} {...field('port')} />
-        <button type="submit" className="btn" disabled={!form.from || !form.to || (!isIcmp && !form.port)}>Check</button>
+        <TextField label={NUMBER_LABELS[form.protocol] ?? 'Port'} inputMode="numeric" placeholder={isIcmp ? 'ping' : undefined} {...field('number')} />
+        <button type="submit" className="btn" disabled={!form.from || !form.to || (!isIcmp && !form.number)}>Check</button>
       </form>
       <div aria-live="polite" className="mt-3 space-y-1 empty:hidden">
         {outcome.problem && <ProblemBox error={outcome.problem} compact />}

@@ -4,7 +4,8 @@ import { createObject } from '../../api/networking'
 import { CommandLine } from '../../components/Copy'
 import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
-import { flags, wordsOf } from './syntax'
+import { EMPTY_MANAGED, ManagedFields, managedFlags, managedSpec } from './ManagedFields'
+import { flags, numberOf, wordsOf } from './syntax'
 
 const KINDS = [
   { value: 'user', label: 'user: NAT with port forwarding' },
@@ -15,21 +16,18 @@ const FILTERING = [
   { value: '', label: 'Off' },
   { value: 'on', label: 'On: block spoofing, allow security groups' },
 ]
-const EMPTY = { name: '', kind: 'user', bridge: '', vlan: '', filter: '', guest_addresses: '', subnet: '', subnet6: '', mtu: '' }
+const EMPTY = { name: '', kind: 'user', bridge: '', vlan: '', filter: '', guest_addresses: '', subnet: '', subnet6: '', ...EMPTY_MANAGED }
 type Form = typeof EMPTY
 
-/** Text that is not a number is sent unchanged, so that the server rejects it. */
-const numberOf = (text: string): number | string | undefined => (/^\d+$/.test(text) ? Number(text) : text || undefined)
-
-function specOf({ kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, mtu }: Form): object {
+function specOf({ kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, ...managed }: Form): object {
   if (kind === 'bridge') return { kind, bridge, vlan: numberOf(vlan), ...(filter ? { filter: true, guest_addresses: wordsOf(guest_addresses) } : {}) }
-  return kind === 'managed' ? { kind, subnet, subnet6: subnet6 || undefined, mtu: numberOf(mtu) } : { kind }
+  return kind === 'managed' ? { kind, subnet, subnet6: subnet6 || undefined, ...managedSpec(managed, undefined) } : { kind }
 }
 
-function commandOf({ name, kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, mtu }: Form): string {
+function commandOf({ name, kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, ...managed }: Form): string {
   const command = `novacron network create ${name || 'NAME'}`
   if (kind === 'bridge') return `${command}${flags('--bridge', bridge)}${flags('--vlan', vlan)}${filter && ` --filter${flags('--guest-addresses', guest_addresses)}`}`
-  return kind === 'managed' ? `${command}${flags('--subnet', `${subnet} ${subnet6}`)}${flags('--mtu', mtu)}` : command
+  return kind === 'managed' ? `${command}${flags('--subnet', `${subnet} ${subnet6}`)}${managedFlags(managed)}` : command
 }
 
 export function CreateNetwork({ project, onClose }: { project: string; onClose: () => void }) {
@@ -51,7 +49,7 @@ export function CreateNetwork({ project, onClose }: { project: string; onClose: 
               <>
                 <TextField label="IPv4 subnet" placeholder="10.10.0.0/24" hint="From /16 to /29. Other networks may use the same addresses" {...field('subnet')} />
                 <TextField label="IPv6 subnet" placeholder="fd10::/64" hint="Optional" {...field('subnet6')} />
-                <TextField label="MTU" placeholder="automatic" inputMode="numeric" hint="By default the largest that the nodes’ links allow, up to 1450" {...field('mtu')} />
+                <ManagedFields form={form} set={(changed) => setForm({ ...form, ...changed })} problem={problem} />
               </>
             )}
             {form.kind === 'bridge' && (

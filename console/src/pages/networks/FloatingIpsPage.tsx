@@ -19,6 +19,7 @@ import { flags, FORWARD_FORM, forwardText, readForwards } from './syntax'
 
 function targetText({ spec, status }: FloatingIp): string {
   if (status.holder) return called(status.holder.object)
+  if (spec.virtual_address) return `${spec.virtual_address.address}${status.reason ? ' (not in effect)' : ''}`
   if (!spec.vm) return ''
   const found = status.binding?.targets.some((target) => target.vm === spec.vm)
   return found ? `VM ${spec.vm}` : `VM ${spec.vm} (missing)`
@@ -73,15 +74,22 @@ function FloatingIpForm({ project, floating, onClose }: { project: string; float
   const [pool, setPool] = useState('')
   const [vm, setVm] = useState(floating?.spec.vm ?? '')
   const [text, setText] = useState(floating?.spec.forwards.map(forwardText).join(' ') ?? '')
+  const shared = floating?.spec.virtual_address
+  const [virtual, setVirtual] = useState(shared ? `${shared.network}:${shared.address}` : '')
+  const [, network, address] = /^([^:]+):([\d.]+)$/.exec(virtual) ?? []
+  const target = network && !vm ? { network, address } : undefined
+  const isMalformed = !vm && virtual !== '' && !target
   const forwards = readForwards(text)
   const vms = [...new Set([...ports.filter((port) => port.spec.host_address).map((port) => port.spec.vm), vm])].filter(Boolean).sort()
   const submit = () =>
-    floating ? patchSpec('floating-ip', floating, { vm: vm || null, forwards }) : createObject('floating-ip', project, name, { pool: pool || undefined, vm: vm || undefined, forwards })
+    floating
+      ? patchSpec('floating-ip', floating, { vm: vm || null, virtual_address: target ?? null, forwards })
+      : createObject('floating-ip', project, name, { pool: pool || undefined, vm: vm || undefined, virtual_address: target, forwards })
   const verb = vm && !text.trim() ? `attach ${vm}` : floating ? 'set' : 'create'
   return (
     <FormDialog
       title={floating ? `Edit floating IP ${name}` : 'Reserve a floating IP'} submit={floating ? 'Save' : 'Reserve'} onSubmit={submit} onClose={onClose}
-      disabled={!name || typeof forwards === 'string'}
+      disabled={!name || isMalformed || typeof forwards === 'string'}
     >
       {(problem) => (
         <>
@@ -96,11 +104,17 @@ function FloatingIpForm({ project, floating, onClose }: { project: string; float
             label="VM" value={vm} hint="Receives all traffic except the forwarded ports" error={errorAt(problem, 'spec.vm')} onChange={(event) => setVm(event.target.value)}
             options={[{ value: '', label: 'None' }, ...vms.map((value) => ({ value, label: value }))]}
           />
+          {!vm && (
+            <TextField
+              label="Virtual address" value={virtual} placeholder="app:10.10.0.9" hint="Instead of a VM: an address that guests share, as with VRRP"
+              error={isMalformed ? 'Write it as NETWORK:ADDRESS' : errorAt(problem, 'spec.virtual_address')} onChange={(event) => setVirtual(event.target.value.trim())}
+            />
+          )}
           <TextField
             label="Port forwards" value={text} placeholder="2222:web:22" hint={FORWARD_FORM} onChange={(event) => setText(event.target.value)}
             error={typeof forwards === 'string' ? forwards : errorAt(problem, 'spec.forwards')}
           />
-          <CommandLine text={`novacron floating-ip ${verb} ${name || 'NAME'}${flags('--pool', pool)}${flags('--forward', text)}`} />
+          <CommandLine text={`novacron floating-ip ${verb} ${name || 'NAME'}${flags('--pool', pool)}${target ? flags('--virtual-address', virtual) : ''}${flags('--forward', text)}`} />
         </>
       )}
     </FormDialog>

@@ -1,4 +1,4 @@
-// The list of networks: create, delete.
+// The list of networks: create, change, delete.
 import { useState } from 'react'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
@@ -13,6 +13,8 @@ import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreateNetwork } from './CreateNetwork'
+import { EditButton } from './EditButton'
+import { EditNetwork } from './EditNetwork'
 
 /** Every project has this network; it cannot be deleted. */
 const DEFAULT_NAME = 'user'
@@ -59,20 +61,22 @@ function NodesReady({ network }: { network: Network }) {
   )
 }
 
-function columns(vms: Vm[]): Column<Network>[] {
+function columns(vms: Vm[], edit: (network: Network) => void): Column<Network>[] {
   return [
     nameColumn(),
     { id: 'state', title: 'State', width: '7.5rem', narrow: true, cell: (network) => <StateMark state={network.status.state} title={network.status.reason} /> },
     { id: 'kind', title: 'Kind', width: '6rem', sort: (network) => network.spec.kind, cell: (network) => network.spec.kind },
     { id: 'subnet', title: 'Subnet', width: '9rem', sort: (network) => network.spec.subnet ?? '', cell: (network) => network.spec.subnet ?? <Dash /> },
+    { id: 'router', title: 'Router', width: '6rem', sort: (network) => network.spec.router ?? '', cell: (network) => network.spec.router ?? <Dash /> },
     { id: 'bridge', title: 'Bridge', width: '8rem', sort: (network) => network.spec.bridge ?? '', cell: ({ spec }) => (spec.vlan ? `${spec.bridge}, VLAN ${spec.vlan}` : (spec.bridge ?? <Dash />)) },
     { id: 'ready', title: 'Nodes ready', width: '10rem', sort: (network) => network.status.state, cell: (network) => <NodesReady network={network} /> },
     { id: 'nics', title: 'NICs', width: '5rem', right: true, narrow: true, sort: (network) => nicsOn(network, vms), cell: (network) => nicsOn(network, vms) },
     ageColumn(),
     {
-      id: 'actions', title: '', width: '5rem', narrow: true, right: true,
+      id: 'actions', title: '', width: '7rem', narrow: true, right: true,
       cell: (network) => network.meta.name !== DEFAULT_NAME && (
         <span className="flex justify-end">
+          {network.spec.kind === 'managed' && <EditButton name={network.meta.name} onClick={() => edit(network)} />}
           <RowRename target={refOf('network', network)} />
           <RowDelete target={refOf('network', network)} />
         </span>
@@ -86,6 +90,7 @@ export function NetworksPage() {
   const vms = useList('vm', project).data?.items ?? []
   const networks = useList('network', project)
   const [creating, setCreating] = useState(false)
+  const [editing, setEditing] = useState<Network>()
   const create = (
     <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
       Create a network
@@ -94,7 +99,7 @@ export function NetworksPage() {
   return (
     <>
       <ListPage
-        title="Networks" id="networks" query={networks} columns={columns(vms)} actions={create}
+        title="Networks" id="networks" query={networks} columns={columns(vms, setEditing)} actions={create}
         notice={<Findings networks={networks.data?.items ?? []} />}
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('network', row))} onDone={clear} />}
         selectable={(network) => network.meta.name !== DEFAULT_NAME}
@@ -102,6 +107,7 @@ export function NetworksPage() {
         empty={<Empty text="No networks. Every project starts with a network named user." action={create} command={<CommandLine text="novacron network create app --subnet 10.10.0.0/24" />} />}
       />
       {creating && <CreateNetwork project={project} onClose={() => setCreating(false)} />}
+      {editing && <EditNetwork network={editing} onClose={() => setEditing(undefined)} />}
     </>
   )
 }

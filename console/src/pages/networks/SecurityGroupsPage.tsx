@@ -14,7 +14,7 @@ import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { EditButton } from './EditButton'
-import { flags, readRules, ruleText } from './syntax'
+import { readRules, ruleText, ruleWords } from './syntax'
 
 function rulesOf(group: SecurityGroup, direction: string): string {
   return group.spec.rules.filter((rule) => rule.direction === direction).map(ruleText).join('  ')
@@ -80,10 +80,10 @@ function GroupForm({ project, group, onClose }: { project: string; group?: Secur
         <>
           {!group && <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />}
           <TextArea
-            label="Allowed traffic" rows={7} value={text} placeholder={'tcp:80\ntcp:22:from=group:admin\nudp:53:to=10.0.0.0/8'} onChange={(event) => setText(event.target.value)}
+            label="Allowed traffic" rows={7} value={text} placeholder={'tcp:80,443\nicmp:echo-request\ntcp:22:from=group:admin\nudp:53:to=10.0.0.0/8'} onChange={(event) => setText(event.target.value)}
             error={typeof rules === 'string' ? rules : undefined} hint="One rule per line. Outbound traffic is restricted once a rule has to="
           />
-          <CommandLine text={`novacron security-group ${group ? 'set' : 'create'} ${name || 'NAME'}${flags('--allow', text)}`} />
+          <CommandLine text={`novacron security-group ${group ? 'set' : 'create'} ${name || 'NAME'}${ruleWords(text).map((word) => ` --allow ${word}`).join('')}`} />
         </>
       )}
     </FormDialog>

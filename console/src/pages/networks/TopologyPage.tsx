@@ -71,7 +71,7 @@ function Diagram({ network, nodes, floating }: { network: Network; nodes: [strin
         <span className="w-8 border-t border-line-strong" />
         <span className={box}><Router size={14} aria-hidden="true" /> {uplinkText(network)}</span>
       </div>
-      <div className="ml-40 border-l border-line-strong py-1.5 pl-2 text-dim">{[spec.subnet, spec.subnet6].filter(Boolean).join(' · ') || '\u00a0'}</div>
+      <div className="ml-40 border-l border-line-strong py-1.5 pl-2 text-dim">{[spec.subnet, spec.subnet6, spec.router && `router ${spec.router}`].filter(Boolean).join(' · ') || '\u00a0'}</div>
       <div className="overflow-x-auto">
         <div className={`flex min-w-fit gap-4 border-t-4 ${spec.kind === 'user' ? 'border-dashed border-line-strong' : 'border-accent'}`}>
           {nodes.map(([node, attachments]) => (
@@ -95,6 +95,7 @@ function Guest({ attachment: { vm, port }, floating }: { attachment: Attachment;
   const { name } = vm.meta
   const external = floating.flatMap(({ spec }) => [
     ...(spec.vm === name ? [spec.address] : []),
+    ...(spec.virtual_address && port?.spec.allowed_addresses.includes(`${spec.virtual_address.address}/32`) ? [`${spec.address} (shared)`] : []),
     ...spec.forwards.filter((forward) => forward.vm === name).map((forward) => `${spec.address}:${forward.port}`),
   ])
   return (

@@ -9,7 +9,7 @@ use novacron_driver::Hypervisor;
 use novacron_model::cluster::node::{HypervisorReport, NodeReport};
 use novacron_model::storage::pool::{self, PoolNode, PoolUsage};
 use novacron_model::{Error, Kind, Node as NodeKind, Object, Pool as PoolKind, Result, Time, key};
-use novacron_store::version::HOST_PORT_POLICY;
+use novacron_store::version::{HOST_PORT_POLICY, OVERLAY_EXCLUSION};
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -121,6 +121,8 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
         devices: Vec::new(),
         addresses: Vec::new(),
         host_ports: host.ports.clone().filter(|_| node.has_version(HOST_PORT_POLICY)),
+        lacks_packet_filter: !node.config.network.can_filter()
+            && node.has_version(OVERLAY_EXCLUSION),
         hypervisors: node.drivers.enabled().into_iter().map(driver_report).collect(),
         remarks: host.remarks.clone(),
         simulated: host.simulated,

@@ -14,6 +14,7 @@ mod effect;
 mod events;
 pub(crate) mod firmware;
 mod guest_agent;
+mod guest_network;
 mod hotplug;
 mod hotplug_plan;
 mod initial_runtime;

@@ -5,13 +5,15 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use novacron_model::compute::vm::{Nic, Run, VmState};
 use novacron_model::network::routing::{SEGMENT, UNDERLAY, UnderlayNode};
+use novacron_model::network::security_group::SecurityRule;
 use novacron_model::network::{self, ATTACHED_INDEX, NetworkKind, PORT_VM_INDEX, addressing};
 use novacron_model::tenancy::{organization, project};
 use novacron_model::{
     FloatingIp, Kind, Name, Network, Object, Port, Result, SecurityGroup, Vm, key,
 };
 use novacron_network::driver::{
-    HostAddresses, NetworkConfig, NodeNetworks, Overlay, PortConfig, Translation, Uplink,
+    HostAddresses, NetworkConfig, NodeNetworks, Overlay, PortConfig, RoutedNetwork, Translation,
+    Uplink,
 };
 use novacron_store::{Key, Snapshot, object};
 
@@ -114,64 +116,102 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    /// Adds the network if this node has one of its ports, is its gateway or needs access to it.
+    /// Adds the network if this node has one of its ports or of a routed network's, is its gateway
+    /// or needs access to it.
     fn add(&self, desired: &mut NodeNetworks) -> Result<()> {
-        let (state, node) = (self.state, self.node);
+        let Self { state, node, .. } = *self;
         let found = object::by_key::<Network>(state, self.network_key.as_str())?;
         let Some(network) = found.filter(|it| it.spec.has_ports()) else { return Ok(()) };
         let members = underlay(state, self.network_key);
+        let address_of = |member: &UnderlayNode| self.resolved.get(&member.address).copied();
         if network.status.segment.is_some() {
             let others = members.iter().filter(|member| member.node != *node);
-            desired.peers.extend(others.filter_map(|member| self.resolved.get(&member.address)));
+            desired.peers.extend(others.filter_map(address_of));
         }
-        let uid = network.meta.uid.to_string();
-        let ports = object::indexed::<Port>(state, ATTACHED_INDEX, &uid);
+        let ports = ports_on(state, &network);
+        let routed = self.routed_networks(&network)?;
+        let mut routed_ports: Vec<_> =
+            routed.iter().flat_map(|other| ports_on(state, other)).collect();
         let gateway = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
-        let (index, value) = network::access_row(network.meta.uid, node.as_str());
-        let has_port = ports.iter().any(|port| port.status.binding.nodes().any(|it| it == node));
-        if !has_port && gateway != Some(node) && state.indexed(&index, &value, "").is_empty() {
-            return Ok(());
+        let is_here = |port: &Object<Port>| port.status.binding.nodes().any(|other| other == node);
+        let is_routing = ports.iter().chain(&routed_ports).any(is_here);
+        if !is_routing {
+            let (index, value) = network::access_row(network.meta.uid, node.as_str());
+            if gateway != Some(node) && state.indexed(&index, &value, "").is_empty() {
+                return Ok(());
+            }
+            routed_ports.clear();
         }
-        let addresses: BTreeMap<&Name, Ipv4Addr> = members
-            .iter()
-            .filter_map(|member| Some((&member.node, *self.resolved.get(&member.address)?)))
-            .collect();
-        let Some(uplink) = self.uplink(&network, &members, gateway) else { return Ok(()) };
-        desired.members.extend(addresses.values().copied());
+        let Some(uplink) = self.uplink(&network, &members, gateway, &routed, is_routing) else {
+            return Ok(());
+        };
+        desired.members.extend(members.iter().filter_map(address_of));
+        let excluded = members.iter().filter(|member| member.is_excluded);
+        desired.excluded.extend(excluded.filter_map(address_of));
         if gateway == Some(node) {
+            let uid = network.meta.uid.to_string();
             let floating = object::indexed::<FloatingIp>(state, ATTACHED_INDEX, &uid);
             desired.floating.extend(floating.iter().flat_map(translations));
         }
         let placed = ports.iter().filter(|port| port.status.binding.node.as_ref() == Some(node));
         desired.forwards.extend(placed.flat_map(forwards));
-        let config = |port: Object<Port>| {
-            let binding = &port.status.binding;
-            let others = binding.nodes().filter(|it| *it != node);
-            let remote = others.filter_map(|it| addresses.get(it).copied()).collect();
-            let (is_local, migrated) = (binding.nodes().any(|it| it == node), binding.migrated);
-            let is_secondary = is_local && is_secondary(state, &port);
-            PortConfig { spec: port.spec, is_local, remote, migrated, is_secondary }
-        };
-        let mut config = NetworkConfig {
+        let ports = self.port_configs(ports, &members);
+        desired.networks.push(NetworkConfig {
             uid: network.meta.uid,
             name: Name::new(network.name())?,
             filtered: network.spec.is_filtered(),
             uplink,
-            ports: ports.into_iter().map(config).collect(),
-            groups: BTreeMap::new(),
+            groups: self.groups(&ports)?,
+            ports,
+            routed_ports: self.port_configs(routed_ports, &members),
             host: HostAddresses::default(),
-        };
-        let names: BTreeSet<Name> =
-            config.local_ports().flat_map(|port| port.spec.security_groups.clone()).collect();
-        let project = Some(project_of(self.network_key)?);
-        for name in names {
-            // A port whose group cannot be read accepts nothing.
-            if let Ok(Some(group)) = object::get::<SecurityGroup>(state, project, name.as_str()) {
-                config.groups.insert(name, group.spec.rules);
-            }
-        }
-        desired.networks.push(config);
+        });
         Ok(())
+    }
+
+    /// The other networks of its router.
+    fn routed_networks(&self, network: &Object<Network>) -> Result<Vec<Object<Network>>> {
+        let Some(router) = &network.spec.router else { return Ok(Vec::new()) };
+        let (index, value) = network::router_row(project_of(self.network_key)?, router);
+        let mut networks = object::indexed::<Network>(self.state, &index, &value);
+        networks.retain(|other| other.meta.uid != network.meta.uid);
+        Ok(networks)
+    }
+
+    fn port_configs(&self, ports: Vec<Object<Port>>, members: &[UnderlayNode]) -> Vec<PortConfig> {
+        let addresses: BTreeMap<&Name, Ipv4Addr> = members
+            .iter()
+            .filter_map(|member| Some((&member.node, *self.resolved.get(&member.address)?)))
+            .collect();
+        let config = |port: Object<Port>| {
+            let binding = &port.status.binding;
+            let others = binding.nodes().filter(|other| *other != self.node);
+            let remote = others.filter_map(|other| addresses.get(other).copied()).collect();
+            let is_local = binding.nodes().any(|other| other == self.node);
+            let is_secondary = is_local && is_secondary(self.state, &port);
+            PortConfig {
+                spec: port.spec,
+                is_local,
+                remote,
+                migrated: binding.migrated,
+                is_secondary,
+            }
+        };
+        ports.into_iter().map(config).collect()
+    }
+
+    /// See [`NetworkConfig::groups`]. A port whose group cannot be read accepts nothing.
+    fn groups(&self, ports: &[PortConfig]) -> Result<BTreeMap<Name, Vec<SecurityRule>>> {
+        let project = Some(project_of(self.network_key)?);
+        let is_needed =
+            |port: &&PortConfig| port.is_local || !port.spec.allowed_addresses.is_empty();
+        let names: BTreeSet<&Name> =
+            ports.iter().filter(is_needed).flat_map(|port| &port.spec.security_groups).collect();
+        let read = |name: &Name| {
+            let group = object::get::<SecurityGroup>(self.state, project, name.as_str()).ok()??;
+            Some((name.clone(), group.spec.rules))
+        };
+        Ok(names.into_iter().filter_map(read).collect())
     }
 
     fn uplink(
@@ -179,6 +219,8 @@ impl Builder<'_> {
         network: &Object<Network>,
         members: &[UnderlayNode],
         gateway: Option<&Name>,
+        routed: &[Object<Network>],
+        is_routing: bool,
     ) -> Option<Uplink> {
         if let Some(bridge) = &network.spec.bridge {
             return Some(Uplink::Bridge {
@@ -204,8 +246,26 @@ impl Builder<'_> {
             gateway: gateway.filter(|gateway| *gateway != self.node).and_then(address_of),
             peers: peers.collect(),
             underlay: own.and_then(|own| self.resolved.get(&own.address).copied()),
+            dns_servers: network.spec.dns_servers.clone(),
+            search: network.spec.search_list(network.name()),
+            routed: routed.iter().filter_map(routed_network).collect(),
+            is_routing,
         }))
     }
+}
+
+fn ports_on(state: &Snapshot, network: &Object<Network>) -> Vec<Object<Port>> {
+    object::indexed(state, ATTACHED_INDEX, &network.meta.uid.to_string())
+}
+
+fn routed_network(network: &Object<Network>) -> Option<RoutedNetwork> {
+    Some(RoutedNetwork {
+        uid: network.meta.uid,
+        name: Name::new(network.name()).ok()?,
+        number: network.status.segment?.number,
+        subnet: network.spec.subnet?,
+        subnet6: network.spec.subnet6,
+    })
 }
 
 fn is_secondary(state: &Snapshot, port: &Object<Port>) -> bool {
@@ -223,7 +283,11 @@ fn translations(floating: &Object<FloatingIp>) -> Vec<Translation> {
     let single = floating.spec.forwards.iter().filter_map(|forward| {
         translation(&forward.vm, Some((forward.protocol, forward.port, forward.guest_port)))
     });
-    single.chain(floating.spec.vm.as_ref().and_then(|vm| translation(vm, None))).collect()
+    let whole = floating.spec.vm.as_ref().and_then(|vm| translation(vm, None)).or_else(|| {
+        let target = floating.status.binding.as_ref()?.virtual_host_address?;
+        Some(Translation { address: floating.spec.address?, port: None, target })
+    });
+    single.chain(whole).collect()
 }
 
 pub(super) fn forwards(port: &Object<Port>) -> Vec<Translation> {

@@ -31,6 +31,12 @@ pub struct CheckArgs {
     /// Protocol [default: tcp with --port, otherwise icmp]
     #[arg(long, value_parser = ["tcp", "udp", "icmp"])]
     protocol: Option<String>,
+    /// Another IP protocol (47 for GRE, 112 for VRRP)
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["protocol", "port", "icmp_type"])]
+    protocol_number: Option<u8>,
+    /// Type of ICMP or ICMPv6 [default: echo request]
+    #[arg(long, value_name = "TYPE", conflicts_with = "port")]
+    icmp_type: Option<u8>,
 }
 
 impl NetworkCommand {
@@ -58,9 +64,13 @@ impl NetworkCommand {
 }
 
 async fn check(session: &Session, args: &CheckArgs) -> Result<()> {
-    let port = args.port.map(|port| port.to_string());
+    let numbers = [
+        ("port", args.port.map(|port| port.to_string())),
+        ("protocol_number", args.protocol_number.map(|number| number.to_string())),
+        ("icmp_type", args.icmp_type.map(|kind| kind.to_string())),
+    ];
     let mut pairs = vec![("from", args.from.as_str()), ("to", args.to.as_str())];
-    pairs.extend(port.as_deref().map(|port| ("port", port)));
+    pairs.extend(numbers.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
     pairs.extend(args.protocol.as_deref().map(|protocol| ("protocol", protocol)));
     let path = format!("/v1/projects/{}/network-check{}", segment(&session.project), query(pairs));
     let result = session.client.get(&path).await?;

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use clap::{Args, Subcommand};
-use novacron_model::network::floating_ip::FloatingIpForward;
+use novacron_model::network::floating_ip::{FloatingIpForward, VirtualAddress};
 use novacron_model::{FloatingIp, Object};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -22,13 +22,20 @@ impl Resource for FloatingIp {
         placeholder: "FLOATING_IP",
         create: "Reserve a floating IP from an address pool",
         list: "List floating IPs",
-        set: "Replace a floating IP's port forwards, or change its labels",
+        set: "Change a floating IP's port forwards, virtual address or labels",
         delete: "Return floating IPs to their pools",
     };
     const COLUMNS: &'static [Column<Object<Self>>] = &[
         Column::NAME,
         Column::new("Address", |ip| text(&ip.spec.address)),
-        Column::new("VM", |ip| text(&ip.spec.vm)),
+        Column::list_only("VM", |ip| match &ip.spec.virtual_address {
+            Some(target) => target.address.to_string(),
+            None => text(&ip.spec.vm),
+        }),
+        Column::detail("VM", |ip| text(&ip.spec.vm)),
+        Column::detail("Virtual address", |ip| {
+            text(&ip.spec.virtual_address.as_ref().map(ToString::to_string))
+        }),
         Column::new("Forwards", |ip| {
             text(&ip.spec.forwards.iter().map(ToString::to_string).collect::<Vec<_>>())
         }),
@@ -46,7 +53,14 @@ impl Resource for FloatingIp {
 
     fn set_spec(flags: &SetFlags) -> Result<Value> {
         let is_given = flags.no_forwards || !flags.forwards.is_empty();
-        Ok(if is_given { json!({"forwards": flags.forwards}) } else { json!({}) })
+        let mut spec = if is_given { json!({"forwards": flags.forwards}) } else { json!({}) };
+        if flags.no_virtual_address || flags.virtual_address.is_some() {
+            spec["virtual_address"] = json!(flags.virtual_address);
+        }
+        if flags.virtual_address.is_some() {
+            spec["vm"] = Value::Null;
+        }
+        Ok(spec)
     }
 }
 
@@ -60,6 +74,9 @@ pub struct CreateFlags {
     /// Address to reserve [default: any free address]
     #[arg(long)]
     address: Option<Ipv4Addr>,
+    /// Lead to an address that guests share, as with VRRP (app:10.10.0.9)
+    #[arg(long, value_name = "NETWORK:ADDRESS", value_parser = typed::<VirtualAddress>)]
+    virtual_address: Option<VirtualAddress>,
     /// Forward one port to a VM (PORT:VM:GUEST[/udp]); may be repeated
     #[arg(long = "forward", value_name = "FORWARD", value_parser = typed::<FloatingIpForward>)]
     forwards: Vec<FloatingIpForward>,
@@ -73,6 +90,12 @@ pub struct SetFlags {
     /// Remove all port forwards
     #[arg(long, conflicts_with = "forwards")]
     no_forwards: bool,
+    /// Lead to an address that guests share, as with VRRP (app:10.10.0.9), instead of a VM
+    #[arg(long, value_name = "NETWORK:ADDRESS", value_parser = typed::<VirtualAddress>)]
+    virtual_address: Option<VirtualAddress>,
+    /// Stop leading to the virtual address
+    #[arg(long, conflicts_with = "virtual_address")]
+    no_virtual_address: bool,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -118,6 +141,14 @@ async fn attach(session: &Session, args: &AttachArgs) -> Result<()> {
             if let Some(other) = other.filter(|_| args.floating_ip.is_none()) {
                 let message = format!("{} is attached to VM \"{other}\"", NOUN.display_name(name));
                 return Err(Failure::new(CONFLICT, message).hint("name a floating IP after the VM"));
+            }
+            if let Some(target) = &existing.spec.virtual_address {
+                if args.floating_ip.is_none() {
+                    let message = format!("{} leads to {target}", NOUN.display_name(name));
+                    let hint = "name a floating IP after the VM";
+                    return Err(Failure::new(CONFLICT, message).hint(hint));
+                }
+                spec["virtual_address"] = Value::Null;
             }
             patch_spec(session, &NOUN, &existing, spec).await?
         }

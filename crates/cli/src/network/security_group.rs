@@ -1,9 +1,9 @@
 //! `novacron security-group …`
 
 use clap::{Args, Subcommand};
-use novacron_model::network::security_group::SecurityRule;
+use novacron_model::network::security_group::{RuleList, SecurityRule};
 use novacron_model::{Object, SecurityGroup};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::patch_spec;
@@ -41,9 +41,28 @@ const NOUN: ResourceKind<SecurityGroup> = ResourceKind::new(SecurityGroup::COLUM
 
 #[derive(Debug, Clone, Args, Serialize)]
 pub struct RuleFlags {
-    /// Traffic to allow (tcp:80, tcp:22:from=group:admin, udp:53:to=10.0.0.0/8); may be repeated
-    #[arg(long = "allow", value_name = "RULE", value_parser = typed::<SecurityRule>)]
-    rules: Vec<SecurityRule>,
+    /// Traffic to allow (tcp:80,443, tcp:22:from=group:admin, udp:53:to=10.0.0.0/8); may be repeated
+    #[arg(long = "allow", value_name = "RULE", value_parser = typed::<RuleList>)]
+    #[serde(serialize_with = "serialize_rules")]
+    rules: Vec<RuleList>,
+}
+
+fn serialize_rules<S: Serializer>(
+    lists: &[RuleList],
+    to: S,
+) -> std::result::Result<S::Ok, S::Error> {
+    to.collect_seq(flatten(lists))
+}
+
+/// Each rule once, in the given order.
+fn flatten(lists: &[RuleList]) -> Vec<SecurityRule> {
+    let mut rules = Vec::new();
+    for rule in lists.iter().flat_map(|list| &list.0) {
+        if !rules.contains(rule) {
+            rules.push(rule.clone());
+        }
+    }
+    rules
 }
 
 #[derive(Debug, Clone, Args)]
@@ -51,9 +70,9 @@ pub struct RuleArgs {
     /// Name of the security group
     #[arg(value_name = "GROUP")]
     name: String,
-    /// Rules (tcp:80, tcp:22:from=group:admin, udp:53:to=10.0.0.0/8)
-    #[arg(value_name = "RULE", required = true, value_parser = typed::<SecurityRule>)]
-    rules: Vec<SecurityRule>,
+    /// Rules (tcp:80,443, tcp:22:from=group:admin, udp:53:to=10.0.0.0/8, icmp:8, gre)
+    #[arg(value_name = "RULE", required = true, value_parser = typed::<RuleList>)]
+    rules: Vec<RuleList>,
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -74,7 +93,7 @@ pub async fn run(session: &Session, command: SecurityGroupCommand) -> Result<()>
     };
     let group: Object<SecurityGroup> = decode(&session.read(&NOUN, &args.name).await?)?;
     let mut rules = group.spec.rules.clone();
-    for rule in args.rules {
+    for rule in flatten(&args.rules) {
         match (allow, group.spec.rules.contains(&rule)) {
             (true, _) if rules.contains(&rule) => {}
             (true, _) => rules.push(rule),

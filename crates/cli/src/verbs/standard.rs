@@ -52,10 +52,6 @@ pub struct Help {
     pub delete: &'static str,
 }
 
-/// The flags of a verb that sets only labels.
-#[derive(Debug, Clone, Args, Serialize)]
-pub struct NoFlags {}
-
 #[derive(Debug, Clone, Subcommand)]
 pub enum StandardCommand<K: Resource> {
     #[command(about = K::HELP.create)]
@@ -157,6 +153,5 @@ mod tests {
     fn only_given_flags_become_spec_fields() {
         let flags = json!({"path": null, "permissions": [], "description": "", "shared": false});
         assert_eq!(given_flags(&flags), Ok(json!({"description": "", "shared": false})));
-        assert_eq!(given_flags(&NoFlags {}), Ok(json!({})));
     }
 }

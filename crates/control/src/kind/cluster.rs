@@ -89,7 +89,7 @@ fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
     // Also for a removed node: its objects no longer need to wait for its cleanup.
     let name = key.rsplit('/').next().unwrap_or_default();
     related.extend(state.indexed(index::NODE, name, ""));
-    related.extend(crate::network::routing::networks_of_gateway(state, name));
+    related.extend(crate::network::routing::networks_of_node(state, name));
     related.extend(crate::task::deletion::tasks_waiting_for(state, name));
     if state.get(key).is_some() {
         related.extend(state.indexed(index::PENDING, OPEN, ""));

@@ -1,7 +1,7 @@
 //! Hooks of networks, ports, security groups, floating IPs and address pools.
 
 use novacron_model::network::routing::{GATEWAY, MTU, SEGMENT, UNDERLAY};
-use novacron_model::network::{ATTACHED_INDEX, NODES, NetworkKind};
+use novacron_model::network::{ATTACHED_INDEX, NODES, NetworkKind, router_row};
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
 use novacron_model::{AddressPool, FloatingIp, Kind, Network, Port, SecurityGroup, key};
 use novacron_store::version::MANAGED_NETWORKS;
@@ -27,7 +27,7 @@ impl Controlled for Network {
             global: Some(is_bridge),
             sections: Sections::PerNode { list: NODES, shared: Some(add_routing) },
             references: Some(network_references),
-            follow_from_index: false,
+            follow_from_index: true,
             assignment: None,
             writes: &[(NODES, Write::PerNode { index: None })],
         }),
@@ -95,11 +95,14 @@ fn add_routing(state: &Snapshot, view: &mut NodeView, network_key: &str) {
     }
 }
 
-/// A node on a network needs all of its ports and floating IPs.
+/// A node on a network needs all of its ports and floating IPs, and the networks of its router.
 fn network_references(state: &Snapshot, key: &str, references: &mut References) {
     let network = object::get_spec::<Network>(state, key).ok().flatten();
     if let Some(network) = network.filter(|network| network.spec.has_ports()) {
         references.add_indexed(row(ATTACHED_INDEX, &network.meta.uid));
+        if let Some((project, router)) = project_of(key).zip(network.spec.router) {
+            references.add_indexed(router_row(project, &router));
+        }
     }
 }
 
@@ -115,9 +118,12 @@ fn related_to_port(state: &Snapshot, key: &str) -> Vec<Key> {
     [in_same_project::<Network>(state, key), in_same_project::<FloatingIp>(state, key)].concat()
 }
 
+fn project_of(object_key: &str) -> Option<Uuid> {
+    object_key.split('/').nth(1)?.parse().ok()
+}
+
 fn in_same_project<K: Kind>(state: &Snapshot, object_key: &str) -> Vec<Key> {
-    let project = object_key.split('/').nth(1).and_then(|uid| Uuid::parse_str(uid).ok());
-    let prefix = key::prefix::<K>(project);
+    let prefix = key::prefix::<K>(project_of(object_key));
     let specs = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
     specs.map(|record| record.key.clone()).collect()
 }

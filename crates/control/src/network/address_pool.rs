@@ -1,14 +1,15 @@
 //! Admission of address pools. A pool keeps the addresses that floating IPs use.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use novacron_model::network::address_pool::{AddressPoolSpec, AddressPoolStatus};
 use novacron_model::request::Draft;
-use novacron_model::{AddressPool, Error, FloatingIp, Member, Object, Result};
+use novacron_model::{AddressPool, Error, FloatingIp, Member, Object, Result, Vm};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use super::{ADDRESS_POOL, floating_ip};
 use crate::admission::{Admitted, DeleteOptions, Request, Resource};
+use crate::events::display_ref;
 
 impl Resource for AddressPool {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
@@ -16,6 +17,7 @@ impl Resource for AddressPool {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         check_ranges(request.state, &meta.name, &draft.spec)?;
         check_node_addresses(request.state, &draft.spec, &AddressPoolSpec::default())?;
+        check_forwards(request.state, &draft.spec, &AddressPoolSpec::default())?;
         let status = AddressPoolStatus::default();
         request.put_new(
             &mut txn,
@@ -32,6 +34,7 @@ impl Resource for AddressPool {
     ) -> Result<Admitted> {
         check_ranges(request.state, old.name(), &new.spec)?;
         check_node_addresses(request.state, &new.spec, &old.spec)?;
+        check_forwards(request.state, &new.spec, &old.spec)?;
         let used = used_addresses(request.state, old);
         if let Some(address) = used.into_iter().find(|address| !new.spec.contains(*address)) {
             let message = format!("{address} is a floating IP and must stay in its pool");
@@ -106,4 +109,29 @@ fn check_node_addresses(
         }
         None => Ok(()),
     }
+}
+
+/// Rejects a new address that a port forward names. Its guest could take the port once the address
+/// is another project's floating IP.
+fn check_forwards(
+    state: &Snapshot,
+    spec: &AddressPoolSpec,
+    before: &AddressPoolSpec,
+) -> Result<()> {
+    let is_added = |address: &IpAddr| match *address {
+        IpAddr::V4(address) => spec.contains(address) && !before.contains(address),
+        IpAddr::V6(_) => false,
+    };
+    for vm in object::list::<Vm>(state, None) {
+        let forwards = vm.spec.nics.iter().flatten().flat_map(|nic| &nic.ports);
+        if let Some(address) = forwards.map(|forward| forward.address).find(is_added) {
+            let owner = display_ref(&vm.reference());
+            let project = vm.meta.project.as_ref().map_or("", |project| project.as_str());
+            let message = format!("{owner} of project \"{project}\" forwards a port of {address}");
+            return Err(Error::conflict(message)
+                .at("spec.ranges")
+                .hint("remove that forward first"));
+        }
+    }
+    Ok(())
 }

@@ -1,28 +1,43 @@
 //! Evaluates whether a new connection passes, and which rule decides.
 
+mod inbound;
+mod outbound;
 mod path;
+mod traffic;
 
 use std::net::IpAddr;
 
 use novacron_model::network::check::{NetworkCheck, NetworkCheckRequest, NetworkCheckStep};
 use novacron_model::network::port::PortSpec;
-use novacron_model::network::security_group::{IpProtocol, SecurityRule, TrafficDirection};
-use novacron_model::{Error, Name, Result, SecurityGroup};
+use novacron_model::network::security_group::{SecurityRule, TrafficDirection};
+use novacron_model::{Name, Result, SecurityGroup};
 use novacron_store::{Snapshot, object};
 use uuid::Uuid;
 
-/// The protocol and destination port of a connection.
-#[derive(Debug, Clone, Copy)]
-struct Traffic {
-    protocol: IpProtocol,
-    port: Option<u16>,
-}
+use traffic::Traffic;
 
 /// One side of a connection, as the other side's rules see it.
 #[derive(Debug, Clone)]
 struct Peer {
+    /// Unknown for a NIC on a bridge, and for the address that a node translates to.
     address: Option<IpAddr>,
     groups: Vec<Name>,
+}
+
+impl Peer {
+    fn of(port: &PortSpec, is_ipv4: bool) -> Self {
+        let address = if is_ipv4 { port.ipv4.map(IpAddr::V4) } else { port.ipv6.map(IpAddr::V6) };
+        Self { address, groups: port.security_groups.clone() }
+    }
+
+    /// An address that belongs to no security group.
+    fn at(address: impl Into<IpAddr>) -> Self {
+        Self { address: Some(address.into()), groups: Vec::new() }
+    }
+
+    fn is_ipv4(&self) -> bool {
+        self.address.is_none_or(|address| address.is_ipv4())
+    }
 }
 
 /// A port that the connection leaves or enters.
@@ -39,38 +54,19 @@ pub fn check(
     project: Uuid,
     request: &NetworkCheckRequest,
 ) -> Result<NetworkCheck> {
-    let traffic = traffic(request)?;
-    let (path, crossings) = path::find(state, project, request, traffic)?;
-    let mut steps = vec![path];
-    for crossing in &crossings {
+    let traffic = Traffic::of(request)?;
+    let path = path::find(state, project, request, traffic)?;
+    let mut steps = vec![step("path", path.exists, path.reason)];
+    for crossing in &path.crossings {
         if steps.iter().all(|step| step.passes) {
             steps.push(evaluate(state, project, crossing)?);
         }
     }
-    let port = traffic.port.map(|port| format!(" port {port}")).unwrap_or_default();
-    let (protocol, NetworkCheckRequest { from, to, .. }) = (traffic.protocol.as_str(), request);
     let blocker = steps.iter().find(|step| !step.passes);
     let verdict =
-        blocker.map_or_else(|| "passes".to_owned(), |it| format!("is blocked: {}", it.reason));
-    let (passes, summary) =
-        (blocker.is_none(), format!("{protocol}{port} from {from} to {to} {verdict}"));
-    Ok(NetworkCheck { passes, summary, steps })
-}
-
-fn traffic(request: &NetworkCheckRequest) -> Result<Traffic> {
-    let port = request.port;
-    let default = if port.is_some() { IpProtocol::Tcp } else { IpProtocol::Icmp };
-    let protocol = request.protocol.unwrap_or(default);
-    if protocol == IpProtocol::Any {
-        return Err(Error::invalid("protocol", "the protocol must be tcp, udp or icmp"));
-    }
-    if port == Some(0) || protocol.has_ports() != port.is_some() {
-        return Err(Error::invalid(
-            "port",
-            "tcp and udp need a port from 1 to 65535; icmp has none",
-        ));
-    }
-    Ok(Traffic { protocol, port })
+        blocker.map_or_else(|| "passes".to_owned(), |step| format!("is blocked: {}", step.reason));
+    let summary = format!("{traffic} from {} to {} {verdict}", request.from, request.to);
+    Ok(NetworkCheck { passes: blocker.is_none(), summary, steps })
 }
 
 fn step(stage: &str, passes: bool, reason: String) -> NetworkCheckStep {
@@ -78,9 +74,12 @@ fn step(stage: &str, passes: bool, reason: String) -> NetworkCheckStep {
 }
 
 fn evaluate(state: &Snapshot, project: Uuid, crossing: &Crossing) -> Result<NetworkCheckStep> {
-    let (vm, groups) = (&crossing.port.vm, &crossing.port.security_groups);
+    let PortSpec { vm, security_groups: groups, .. } = &crossing.port;
     let is_egress = crossing.direction == TrafficDirection::Egress;
     let side = if is_egress { "egress" } else { "ingress" };
+    if let Some((passes, reason)) = crossing.traffic.fixed_verdict(crossing.peer.is_ipv4()) {
+        return Ok(step(side, passes, reason.to_owned()));
+    }
     if groups.is_empty() {
         return Ok(step(side, true, format!("VM \"{vm}\" has no security group")));
     }
@@ -91,8 +90,9 @@ fn evaluate(state: &Snapshot, project: Uuid, crossing: &Crossing) -> Result<Netw
             is_restricted = true;
             if allows(rule, crossing) {
                 let reason = format!("rule {rule} of security group \"{name}\" allows it");
-                let (group, rule) = (Some(name.clone()), Some(rule.to_string()));
-                return Ok(NetworkCheckStep { group, rule, ..step(side, true, reason) });
+                let passed = step(side, true, reason);
+                let rule = Some(rule.to_string());
+                return Ok(NetworkCheckStep { group: Some(name.clone()), rule, ..passed });
             }
         }
     }
@@ -107,16 +107,13 @@ fn evaluate(state: &Snapshot, project: Uuid, crossing: &Crossing) -> Result<Netw
 
 fn allows(rule: &SecurityRule, crossing: &Crossing) -> bool {
     let Crossing { peer, traffic, .. } = crossing;
-    let has_port =
-        |(first, last): (u16, u16)| traffic.port.is_some_and(|it| (first..=last).contains(&it));
+    let is_in_block = rule.cidr.is_none_or(|cidr| match peer.address {
+        Some(address) => cidr.contains(address),
+        None => cidr.prefix() == 0 && cidr.is_ipv4(),
+    });
     // A group stands for its members' addresses, so a port without one belongs to none.
-    (rule.protocol == IpProtocol::Any || rule.protocol == traffic.protocol)
-        && rule.ports().is_none_or(has_port)
-        && rule
-            .cidr
-            .is_none_or(|cidr| peer.address.map_or(cidr.prefix() == 0, |it| cidr.contains(it)))
-        && rule
-            .group
-            .as_ref()
-            .is_none_or(|group| peer.address.is_some() && peer.groups.contains(group))
+    let is_member = |group: &Name| peer.address.is_some() && peer.groups.contains(group);
+    traffic.matches(rule, peer.is_ipv4())
+        && is_in_block
+        && rule.group.as_ref().is_none_or(is_member)
 }

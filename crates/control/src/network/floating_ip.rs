@@ -1,5 +1,7 @@
 //! Admission and planner of floating IPs.
 
+pub(super) mod virtual_address;
+
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
@@ -75,9 +77,10 @@ impl Resource for FloatingIp {
         let report = serving_node(state, floating).and_then(|node| node.status.report);
         let own = report.map(|report| report.addresses).unwrap_or_default();
         let refused = floating.spec.address.filter(|address| own.contains(address));
-        floating.status.reason = refused.map(|address| {
+        let reason = refused.map(|address| {
             format!("{address} is an address of a node, so the floating IP is not in effect")
         });
+        floating.status.reason = reason.or_else(|| virtual_address::problem(state, floating));
     }
 }
 
@@ -122,6 +125,10 @@ pub fn hold(
     if let Some(vm) = floating.spec.vms().next() {
         return Err(Error::conflict(format!("floating IP \"{name}\" is attached to VM \"{vm}\""))
             .hint("detach it first"));
+    }
+    if let Some(target) = &floating.spec.virtual_address {
+        return Err(Error::conflict(format!("floating IP \"{name}\" leads to {target}"))
+            .hint(format!("run `novacron floating-ip set {name} --no-virtual-address` first")));
     }
     if current.is_none() {
         reject_node_address(state, floating.spec.address)?;
@@ -247,8 +254,15 @@ fn bind(
     before: &FloatingIpSpec,
 ) -> Result<()> {
     let (state, project) = (request.state, request.project_ref()?.uid);
+    let target = floating.spec.virtual_address.as_ref();
+    let is_moved = target.is_some() && target != before.virtual_address.as_ref();
+    if let Some(target) = target.filter(|_| is_moved) {
+        reject_node_address(state, floating.spec.address)?;
+        virtual_address::admit(state, txn, project, target)?;
+    }
     let binding = resolve(state, project, &floating.spec);
-    for vm in floating.spec.vms().filter(|vm| before.vms().all(|old| old != *vm)) {
+    // The VMs of its forwards must follow it to the network of a new virtual address.
+    for vm in floating.spec.vms().filter(|vm| is_moved || before.vms().all(|old| old != *vm)) {
         let field = if floating.spec.vm.as_ref() == Some(vm) { "spec.vm" } else { "spec.forwards" };
         reject_node_address(state, floating.spec.address)?;
         reference::find::<Vm>(state, txn, Some(project), vm.as_str(), field)?;
@@ -264,9 +278,11 @@ fn bind(
     write_binding(txn, state, project, floating, binding.as_ref())
 }
 
-/// Finds the ports of the VMs on the first managed network of the first VM that has one.
+/// Finds the ports of the VMs on the network of the virtual address, or else on the first managed
+/// network of the first VM that has one.
 fn resolve(state: &Snapshot, project: Uuid, spec: &FloatingIpSpec) -> Option<FloatingIpBinding> {
-    let mut binding: Option<FloatingIpBinding> = None;
+    let target = spec.virtual_address.as_ref();
+    let mut binding = target.and_then(|target| virtual_address::binding(state, project, target));
     for name in spec.vms() {
         let vm_key = key::object::<Vm>(Some(project), name.as_str());
         let Ok(Some(vm)) = object::get_spec::<Vm>(state, &vm_key) else { continue };
@@ -276,6 +292,7 @@ fn resolve(state: &Snapshot, project: Uuid, spec: &FloatingIpSpec) -> Option<Flo
                 network: port.spec.network.clone(),
                 network_uid: port.spec.network_uid,
                 targets: Vec::new(),
+                virtual_host_address: None,
             });
             if bound.network_uid == port.spec.network_uid && bound.target(name).is_none() {
                 bound.targets.push(FloatingIpTarget { vm: name.clone(), host_address });

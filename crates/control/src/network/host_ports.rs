@@ -10,7 +10,7 @@ use novacron_model::network::Cidr;
 use novacron_model::network::balancer::target::FORWARD_PORTS;
 use novacron_model::network::host_ports::{DEFAULT_TENANT_PORTS, HostPortPolicy};
 use novacron_model::tenancy::{organization, project};
-use novacron_model::{Error, Node, Result};
+use novacron_model::{Error, Member, Node, Object, Result};
 use novacron_store::{Snapshot, object};
 
 use crate::admission::ProjectRef;
@@ -20,7 +20,7 @@ const HINT: &str = "use a floating IP, or ask an administrator to change";
 /// Checks a port that its VM or load balancer does not have yet.
 pub(crate) fn check(state: &Snapshot, owner: &ProjectRef, port: &PortForward) -> Result<()> {
     let nodes = object::list::<Node>(state, None).into_iter();
-    let policies: Vec<_> = nodes.filter_map(|node| node.status.report?.host_ports).collect();
+    let policies: Vec<_> = nodes.filter_map(|node| policy_of(state, node)).collect();
     let is_reserved = |policy: &HostPortPolicy| match port.protocol {
         Protocol::Tcp => policy.reserved_tcp.contains(&port.host),
         Protocol::Udp => policy.reserved_udp.contains(&port.host),
@@ -34,6 +34,14 @@ pub(crate) fn check(state: &Snapshot, owner: &ProjectRef, port: &PortForward) ->
     }
     check_tenant_port(&policies, port.host)?;
     check_tenant_address(&policies, port.address)
+}
+
+/// A worker writes its own report, and must not lift the default for the whole cluster.
+fn policy_of(state: &Snapshot, node: Object<Node>) -> Option<HostPortPolicy> {
+    let member = object::get::<Member>(state, None, node.name()).ok().flatten();
+    let mut policy = node.status.report?.host_ports?;
+    policy.is_upgraded &= member.is_none_or(|member| member.spec.replica);
+    Some(policy)
 }
 
 fn check_tenant_port(policies: &[HostPortPolicy], port: u16) -> Result<()> {

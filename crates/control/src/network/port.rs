@@ -14,6 +14,7 @@ use novacron_model::{
 use novacron_store::{Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
+use super::floating_ip::virtual_address;
 use super::{ADDRESS, SECURITY_GROUP, allocate};
 use crate::admission::{Admitted, ProjectRef, Request, Resource, require_unchanged};
 use crate::compute::vm::{is_live, node};
@@ -223,12 +224,12 @@ impl Writer<'_> {
 
     fn claim_requested(&mut self, network: &Object<Network>, ip: Ipv4Addr) -> Result<Ipv4Addr> {
         let network_name = network.name();
-        if let Some(subnet) = network.spec.subnet {
-            let (first, last) = (subnet.nth_v4(FIRST_OFFSET), subnet.nth_v4(subnet.size() - 2));
-            if !(first..=last).contains(&ip) {
-                let message = format!("{ip} is not a guest address of network \"{network_name}\"");
-                return Err(Error::invalid("ip", message).hint(format!("use {first} to {last}")));
-            }
+        if let Some(range) = network.spec.subnet.map(addressing::guest_range)
+            && !range.contains(&ip)
+        {
+            let message = format!("{ip} is not a guest address of network \"{network_name}\"");
+            let hint = format!("use {} to {}", range.start(), range.end());
+            return Err(Error::invalid("ip", message).hint(hint));
         }
         let (name, value) = address_row(network.meta.uid, ip);
         let holder = object::indexed::<Port>(self.state, &name, &value).into_iter().next();
@@ -269,7 +270,7 @@ impl Writer<'_> {
             );
             return Err(Error::new(Code::Exhausted, message)
                 .at("network")
-                .hint("delete VMs, or use a network with a larger subnet"));
+                .hint("delete VMs, or enlarge the subnet; see `novacron network set --help`"));
         };
         self.claim_requested(network, ip)
     }
@@ -286,7 +287,9 @@ impl Writer<'_> {
             .flat_map(|nic| &nic.allowed_addresses);
         let is_part =
             |block: &Cidr| subnet.contains(block.address()) && block.prefix() > subnet.prefix();
-        others.chain(own).copied().filter(is_part).collect()
+        let floating = virtual_address::on_network(self.state, network.meta.uid);
+        let floating = floating.into_iter().map(Cidr::host);
+        others.chain(own).copied().chain(floating).filter(is_part).collect()
     }
 }
 

@@ -22,7 +22,8 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
     let mut txn = Txn::new();
     require_unchanged_record(&mut txn, state, network_key);
     let members = object::list::<Member>(state, None);
-    let underlay: Vec<UnderlayNode> = members.iter().filter_map(underlay_node).collect();
+    let underlay: Vec<UnderlayNode> =
+        members.iter().filter_map(|member| underlay_node(state, member)).collect();
     let stored: Option<Vec<UnderlayNode>> = object::section(state, network_key, UNDERLAY)?;
     if stored.unwrap_or_default() != underlay {
         object::put_section(&mut txn, state, network_key, UNDERLAY, &underlay, Vec::new())?;
@@ -74,14 +75,28 @@ pub(super) fn hide_stale_problems(state: &Snapshot, network: &mut Object<Network
 }
 
 /// The networks to reconcile after a node has changed: those that it routes for, and those without
-/// a gateway.
-pub(crate) fn networks_of_gateway(state: &Snapshot, node: &str) -> Vec<Key> {
+/// a gateway. All managed networks, if the node's exclusion from the overlay has changed.
+pub(crate) fn networks_of_node(state: &Snapshot, node: &str) -> Vec<Key> {
+    let all = super::managed_networks(state);
+    let listed = all.first().and_then(|network| {
+        object::section::<Vec<UnderlayNode>>(state, network.as_str(), UNDERLAY).ok()?
+    });
+    let entry = listed.into_iter().flatten().find(|entry| entry.node.as_str() == node);
+    if entry.is_some_and(|entry| entry.is_excluded != is_excluded(state, node)) {
+        return all;
+    }
     [node, ""].into_iter().flat_map(|node| state.indexed(GATEWAY_INDEX, node, "")).collect()
 }
 
-fn underlay_node(member: &Object<Member>) -> Option<UnderlayNode> {
+fn is_excluded(state: &Snapshot, node: &str) -> bool {
+    let found = object::get::<Node>(state, None, node).ok().flatten();
+    found.and_then(|node| node.status.report).is_some_and(|report| report.lacks_packet_filter)
+}
+
+fn underlay_node(state: &Snapshot, member: &Object<Member>) -> Option<UnderlayNode> {
     let (node, address) = (Name::new(member.name()).ok()?, member.spec.address.clone());
-    Some(UnderlayNode { node, number: member.spec.number, address })
+    let is_excluded = is_excluded(state, member.name());
+    Some(UnderlayNode { node, number: member.spec.number, address, is_excluded })
 }
 
 /// Keeps the gateway while it works, because a move breaks translated connections. A new gateway is

@@ -1,16 +1,21 @@
 //! Admission of security groups. A group can be deleted once no port is in it.
 
-use novacron_model::network::security_group::SecurityGroupStatus;
+use novacron_model::network::security_group::{
+    SecurityGroupSpec, SecurityGroupStatus, SecurityRule,
+};
 use novacron_model::request::Draft;
 use novacron_model::{Error, Object, Port, Result, SecurityGroup};
+use novacron_store::version::RULE_PROTOCOLS;
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use super::SECURITY_GROUP;
 use crate::admission::{Admitted, DeleteOptions, Request, Resource};
+use crate::cluster::member::version;
 
 impl Resource for SecurityGroup {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         draft.spec.check()?;
+        check_version(request.state, &draft.spec)?;
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let status = SecurityGroupStatus::default();
@@ -24,6 +29,18 @@ impl Resource for SecurityGroup {
 
     fn check_change(_old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         new.spec.check()
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
+        Self::check_change(old, &new)?;
+        check_version(request.state, &new.spec)?;
+        let mut txn = Txn::new();
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
     }
 
     fn delete(
@@ -46,4 +63,12 @@ impl Resource for SecurityGroup {
         let count = state.index_keys(SECURITY_GROUP, &group.meta.uid.to_string(), "").count();
         group.status.ports = u32::try_from(count).unwrap_or(u32::MAX);
     }
+}
+
+/// An older node would read such a rule as a wider one, or not at all.
+fn check_version(state: &Snapshot, spec: &SecurityGroupSpec) -> Result<()> {
+    if spec.rules.iter().any(SecurityRule::has_protocol_details) {
+        version::require(state, RULE_PROTOCOLS, "a rule for an ICMP type or another IP protocol")?;
+    }
+    Ok(())
 }

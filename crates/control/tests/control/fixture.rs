@@ -5,12 +5,13 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use novacron_control::{self as control, Admitted, DeleteOptions, Request, Resource};
+use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus};
 use novacron_model::cluster::node::{Cell, HypervisorReport, NodeReport, NodeSpec};
 use novacron_model::monitoring::event;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::{
-    Bytes, Error, Event, Image, Kind, Meta, Name, Node, Object, Project, Result, Secret, Snapshot,
-    Task, Time, Vm, Volume, key,
+    Bytes, Error, Event, Image, Kind, Member, Meta, Name, Node, Object, Project, Result, Secret,
+    Snapshot, Task, Time, Vm, Volume, key,
 };
 use novacron_store::{CommitError, Key, Snapshot as StateSnapshot, State, Txn, object};
 use serde_json::{Value, json};
@@ -91,12 +92,27 @@ impl World {
             devices: vec![],
             addresses: vec![],
             host_ports: None,
+            lacks_packet_filter: false,
             hypervisors: vec![driver],
             remarks: vec![],
             simulated: true,
         };
         let node_key = key::object::<Node>(None, name.as_str());
         self.report(&node_key, "report", &report);
+    }
+
+    pub fn add_member(&mut self, name: &str, number: u64, role: MemberRole) {
+        let meta = json!({
+            "name": name, "uid": self.fresh_uid(), "owner": "test", "revision": 0, "generation": 1,
+            "created": self.now.to_string(),
+        });
+        let meta = serde_json::from_value(meta).unwrap();
+        let replica = role != MemberRole::Worker;
+        let spec = MemberSpec { number, address: String::new(), role, replica };
+        let member = Object::<Member> { meta, spec, status: MemberStatus::default() };
+        let mut txn = Txn::new();
+        object::create(&mut txn, None, &member, Vec::new()).unwrap();
+        self.commit(&txn).unwrap();
     }
 
     /// Reports that the node consists of `cells` equal NUMA cells.

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use novacron_control::cluster::health::{LeaseTable, is_current, start_tenure};
-use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus};
+use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::node::NodeState::{self, Lost, Ready, Suspect, Unknown};
 use novacron_model::cluster::node::PlannedRestart;
-use novacron_model::{Member, Node, Object, Seconds};
+use novacron_model::{Member, Node, Seconds};
 use novacron_store::{CommitError, Revision, Txn, object};
-use serde_json::json;
 
 use super::fixture::World;
 
@@ -16,17 +15,7 @@ use super::fixture::World;
 fn three_nodes() -> World {
     let mut world = World::new(&[("a", 8, 64), ("b", 8, 64), ("c", 8, 64)]);
     for (number, name) in (1..).zip(["a", "b", "c"]) {
-        let meta = json!({
-            "name": name, "uid": world.fresh_uid(), "owner": "test", "revision": 0, "generation": 1,
-            "created": world.now.to_string(),
-        });
-        let spec =
-            MemberSpec { number, address: String::new(), role: MemberRole::Auto, replica: true };
-        let meta = serde_json::from_value(meta).unwrap();
-        let member = Object::<Member> { meta, spec, status: MemberStatus::default() };
-        let mut txn = Txn::new();
-        object::create(&mut txn, None, &member, Vec::new()).unwrap();
-        world.commit(&txn).unwrap();
+        world.add_member(name, number, MemberRole::Auto);
     }
     world
 }

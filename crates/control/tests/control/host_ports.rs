@@ -1,6 +1,8 @@
 //! The host ports and addresses that port forwards and load balancers may use.
 
+use novacron_model::cluster::member::MemberRole;
 use novacron_model::{LoadBalancer, Node, Organization, Project, Vm};
+use novacron_store::version::HOST_PORT_POLICY;
 use serde_json::{Value, json};
 
 use crate::fixture::{World, error_text};
@@ -57,6 +59,24 @@ fn tenants_get_the_default_range_unless_a_node_is_upgraded_or_has_a_setting() {
         let allowed = [443, 5432, 30_000].map(|port| is_allowed(&mut world, "127.0.0.1", port));
         assert_eq!(allowed, expected, "{a} {b}");
     }
+}
+
+#[test]
+fn an_upgraded_worker_does_not_lift_the_default() {
+    for (role, expected) in [(MemberRole::Auto, true), (MemberRole::Worker, false)] {
+        let mut world = tenant(json!({}), json!({"is_upgraded": true}));
+        world.add_member("b", 2, role);
+        world.activate_version(HOST_PORT_POLICY);
+        assert_eq!(is_allowed(&mut world, "127.0.0.1", 5432), expected, "{role:?}");
+    }
+}
+
+#[test]
+fn adding_ipv6_to_a_listener_on_all_addresses_is_checked() {
+    let mut world = tenant(json!({"tenant_addresses": ["0.0.0.0/0"]}), json!({}));
+    world.create::<LoadBalancer>("shop", listener("0.0.0.0", 30_000)).unwrap();
+    let widened = error_text(world.set::<LoadBalancer>("shop", &json!({"address": "::"})));
+    assert!(widened.contains("may not use host address ::"), "{widened}");
 }
 
 #[test]

@@ -33,6 +33,7 @@ mod managed_networks;
 mod members;
 mod metering;
 mod migrations;
+mod network_settings;
 mod networks;
 mod numa;
 mod placement;

@@ -26,7 +26,7 @@ fn vm(mut nic: Value) -> Value {
 
 fn verdict(world: &World, from: &str, to: &str, port: u16) -> String {
     let (from, to, port) = (from.to_owned(), to.to_owned(), Some(port));
-    let request = NetworkCheckRequest { from, to, protocol: None, port };
+    let request = NetworkCheckRequest { from, to, port, ..NetworkCheckRequest::default() };
     check(&world.snapshot(), world.project().meta.uid, &request).unwrap().summary
 }
 

@@ -56,12 +56,17 @@ pub(crate) fn write_files(
 ) -> Result<Vec<(PathBuf, String)>> {
     let (name, first) = (&machine.name, (!machine.nics.is_empty()).then(|| Link::of(container, 0)));
     let address = first.as_ref().map_or(Ipv4Addr::LOCALHOST, |link| link.address);
-    let server = first.map(|link| format!("nameserver {}\n", link.name_server));
-    let search = container.addresses.get(&0).map(|nic| format!("search {}\n", nic.domain));
+    let managed = container.addresses.get(&0);
+    let mut servers = managed.map(|nic| nic.dns_servers.clone()).unwrap_or_default();
+    if servers.is_empty() {
+        servers.extend(first.map(|link| std::net::IpAddr::V4(link.name_server)));
+    }
+    let servers = servers.iter().map(|server| format!("nameserver {server}\n"));
+    let search = managed.map(|nic| format!("search {}\n", nic.search.join(" ")));
     let files = [
         ("hostname", format!("{name}\n")),
         ("hosts", format!("127.0.0.1 localhost\n::1 localhost\n{address} {name}\n")),
-        ("resolv.conf", server.into_iter().chain(search).collect()),
+        ("resolv.conf", servers.chain(search).collect()),
     ];
     let write = |(file, text): (&str, String)| {
         dir.write_public(file, &text).map(|path| (path, format!("/etc/{file}")))

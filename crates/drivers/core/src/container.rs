@@ -52,10 +52,11 @@ impl fmt::Debug for RegistryCredentials {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NicAddress {
     pub ipv4: Ipv4Addr,
-    /// Its first address is the router and the name server.
+    /// Its first address is the router, and the default name server.
     pub subnet: Cidr,
     pub ipv6: Option<Ipv6Addr>,
     pub mtu: u32,
-    /// The DNS search domain.
-    pub domain: String,
+    pub dns_servers: Vec<std::net::IpAddr>,
+    /// The DNS search list.
+    pub search: Vec<String>,
 }

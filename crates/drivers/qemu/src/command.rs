@@ -17,6 +17,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
+use novacron_model::compute::vm::platform::ETHERNET_MTU;
 use novacron_model::compute::vm::{NicModel, NumaPolicy, Preset, Protocol};
 use novacron_model::{Error, Result};
 use serde_json::{Value, json};
@@ -44,8 +45,6 @@ const TRUST_TIMERS: &str = "no_timer_check";
 /// `docs/system/i386/hyperv.rst`).
 const HYPER_V: &str = "hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=on,hv-runtime=on,\
     hv-synic=on,hv-time=on,hv-stimer=on,hv-frequencies=on,hv-tlbflush=on,hv-ipi=on";
-/// The MTU that guests assume by default, in bytes.
-const MTU: u32 = 1500;
 /// QEMU's seccomp policy, as strict as the features in use allow.
 const SANDBOX: &str = "on,obsolete=deny,spawn=deny,resourcecontrol=deny";
 
@@ -83,6 +82,7 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     let mut args = Args {
         backends: context.backends.clone(),
         io_threads: tuning::io_threads(machine),
+        nic_mtus: machine.platform.iter().flat_map(|platform| platform.nic_mtus.clone()).collect(),
         ..Args::default()
     };
     args.identity(machine, context)?;
@@ -123,6 +123,8 @@ struct Args {
     items: Vec<OsString>,
     io_threads: usize,
     backends: Backends,
+    /// The MTUs that the guest knows already, if it has run before in another process.
+    nic_mtus: Vec<u32>,
     has_scsi: bool,
     /// The number of SATA ports assigned so far.
     sata: usize,
@@ -276,9 +278,12 @@ impl Args {
         };
         // Without the option ROM: guests do not boot from the network.
         let mut device = json!({"driver": driver, "netdev": id, "mac": mac, "romfile": ""});
-        if let Some(tap) = tap.filter(|tap| tap.mtu != MTU && nic.model == NicModel::Virtio) {
+        // A migration needs the same device, even if the network's MTU has changed since the start.
+        let known = self.nic_mtus.get(index).copied().filter(|_| nic.namespace.is_some());
+        let mtu = tap.map_or(ETHERNET_MTU, |tap| known.unwrap_or(tap.mtu));
+        if mtu != ETHERNET_MTU && nic.model == NicModel::Virtio {
             // Virtio drivers adopt this MTU; other NIC models must learn it from DHCP.
-            device["host_mtu"] = tap.mtu.into();
+            device["host_mtu"] = mtu.into();
         }
         tuning::multiqueue(tap.map_or(1, |tap| tap.queues().count()), &mut device);
         self.place_nic(index, &mut device);

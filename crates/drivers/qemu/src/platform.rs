@@ -1,6 +1,7 @@
-//! Reads the machine type of a running guest.
+//! Reads the platform of a running guest.
 
 use novacron_model::compute::vm::Platform;
+use novacron_model::compute::vm::platform::ETHERNET_MTU;
 use novacron_model::{Error, Result};
 use serde_json::json;
 
@@ -13,6 +14,29 @@ impl Guest {
         let name = class.as_str().and_then(|class| class.strip_suffix("-machine"));
         let name = name.ok_or_else(|| Error::internal(format!("unknown machine class {class}")))?;
         let pvpanic_pci = self.process.mentions(r#""driver":"pvpanic-pci""#);
-        Ok(Platform { machine_type: name.to_owned(), pvpanic_pci })
+        let nic_mtus = self.nic_mtus().await?;
+        Ok(Platform { machine_type: name.to_owned(), pvpanic_pci, nic_mtus })
+    }
+
+    /// The MTUs by NIC index, up to the last virtio NIC.
+    async fn nic_mtus(&self) -> Result<Vec<u32>> {
+        let mut mtus = Vec::new();
+        for parent in ["/machine/peripheral", "/machine/peripheral-anon"] {
+            let children = self.call("qom-list", json!({"path": parent})).await?;
+            let children = children.as_array().into_iter().flatten();
+            for nic in children.filter(|child| child["type"] == "child<virtio-net-pci>") {
+                let path = format!("{parent}/{}", nic["name"].as_str().unwrap_or_default());
+                let netdev =
+                    self.call("qom-get", json!({"path": path, "property": "netdev"})).await?;
+                let index = netdev.as_str().and_then(|id| id.strip_prefix("net")?.parse().ok());
+                let Some(index): Option<usize> = index else { continue };
+                let mtu =
+                    self.call("qom-get", json!({"path": path, "property": "host_mtu"})).await?;
+                let mtu = mtu.as_u64().and_then(|mtu| u32::try_from(mtu).ok());
+                mtus.resize(mtus.len().max(index + 1), ETHERNET_MTU);
+                mtus[index] = mtu.filter(|mtu| *mtu != 0).unwrap_or(ETHERNET_MTU);
+            }
+        }
+        Ok(mtus)
     }
 }

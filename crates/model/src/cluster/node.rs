@@ -347,6 +347,10 @@ pub struct NodeReport {
     /// Absent for simulated nodes, and before cluster version 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_ports: Option<HostPortPolicy>,
+    /// The daemon lacks root or `nft`, so the other nodes accept no VXLAN packets from this one.
+    /// Absent before cluster version 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_packet_filter: bool,
     pub hypervisors: Vec<HypervisorReport>,
     /// Human-readable warnings about this node, such as missing KVM, or no cgroups without root.
     #[serde(default)]

@@ -28,6 +28,12 @@ pub(crate) fn canonical_option<'de, D: Deserializer<'de>>(
     Ok(Option::<IpAddr>::deserialize(deserializer)?.map(|address| address.to_canonical()))
 }
 
+pub(crate) fn canonical_list<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<IpAddr>, D::Error> {
+    Ok(Vec::<IpAddr>::deserialize(deserializer)?.iter().map(IpAddr::to_canonical).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};

@@ -1,6 +1,7 @@
 //! Addresses that are computed from identities, so that every node derives the same ones.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
 
 use uuid::Uuid;
 
@@ -22,6 +23,8 @@ pub const RESERVED: [Cidr; 6] = [
     HOST_BLOCK,
 ];
 
+/// The UDP port of VXLAN.
+pub const VXLAN_PORT: u16 = 4789;
 /// The bytes that VXLAN over IPv4 adds to a packet.
 pub const VXLAN_OVERHEAD: u32 = 50;
 
@@ -48,6 +51,12 @@ pub fn interface_id(mac: [u8; 6]) -> u64 {
 
 pub fn link_local(mac: [u8; 6]) -> Ipv6Addr {
     Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(interface_id(mac)))
+}
+
+/// The addresses that guests may have: all but the subnet's own, the router's and the broadcast
+/// address.
+pub fn guest_range(subnet: Cidr) -> RangeInclusive<Ipv4Addr> {
+    subnet.nth_v4(2)..=subnet.nth_v4(subnet.size() - 2)
 }
 
 /// The block through which nodes reach the subnet of the managed network with this number.

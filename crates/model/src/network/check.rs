@@ -7,15 +7,18 @@ use super::security_group::IpProtocol;
 use crate::name::Name;
 
 /// A new connection to evaluate.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkCheckRequest {
     /// A VM's name or an IP address.
     pub from: String,
     /// A VM's name or an IP address.
     pub to: String,
-    /// Defaults to TCP with a port, and to ICMP without one.
+    /// Defaults to TCP with a port, to `ip` with a protocol number, and otherwise to ICMP.
     pub protocol: Option<IpProtocol>,
     pub port: Option<u16>,
+    pub protocol_number: Option<u8>,
+    /// The type in the addresses' version of ICMP. Defaults to an echo request.
+    pub icmp_type: Option<u8>,
 }
 
 /// Whether the configuration lets a new connection pass. No packet is sent.

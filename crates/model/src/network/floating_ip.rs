@@ -46,6 +46,7 @@ impl Kind for FloatingIp {
             Reference::new("pool", KindId::AddressPool, OnDelete::ByAdmission),
             Reference::new("vm", KindId::Vm, OnDelete::Detach),
             Reference::new("forwards.vm", KindId::Vm, OnDelete::Detach),
+            Reference::new("virtual_address.network", KindId::Network, OnDelete::Restrict),
         ],
         agent: AgentWork::None,
     };
@@ -66,6 +67,9 @@ pub struct FloatingIpSpec {
     /// Its outbound connections use the address too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vm: Option<Name>,
+    /// Receives that traffic instead of `vm`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub virtual_address: Option<VirtualAddress>,
     /// Single ports that are forwarded to VMs on the same network.
     #[serde(default)]
     #[schema(max_items = 64)]
@@ -74,6 +78,10 @@ pub struct FloatingIpSpec {
 
 impl FloatingIpSpec {
     pub fn check(&self) -> Result<()> {
+        if self.vm.is_some() && self.virtual_address.is_some() {
+            let message = "a floating IP leads either to a VM or to a virtual address";
+            return Err(Error::invalid("spec.virtual_address", message));
+        }
         if self.forwards.len() > FORWARDS_MAX {
             let message = format!("a floating IP forwards at most {FORWARDS_MAX} ports");
             return Err(Error::invalid("spec.forwards", message));
@@ -95,6 +103,34 @@ impl FloatingIpSpec {
     /// The VMs that receive traffic.
     pub fn vms(&self) -> impl Iterator<Item = &Name> {
         self.vm.iter().chain(self.forwards.iter().map(|forward| &forward.vm))
+    }
+}
+
+/// An address that guests move among themselves, as with VRRP. Their NICs must allow it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VirtualAddress {
+    /// A managed network.
+    pub network: Name,
+    #[schema(value_type = String)]
+    pub address: Ipv4Addr,
+}
+
+impl FromStr for VirtualAddress {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let invalid = || {
+            Error::invalid("spec.virtual_address", "a virtual address has the form NETWORK:ADDRESS")
+                .hint("for example app:10.10.0.9")
+        };
+        let (network, address) = text.trim().split_once(':').ok_or_else(invalid)?;
+        Ok(Self { network: Name::new(network)?, address: address.parse().map_err(|_| invalid())? })
+    }
+}
+
+impl fmt::Display for VirtualAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.network, self.address)
     }
 }
 
@@ -158,6 +194,10 @@ pub struct FloatingIpBinding {
     pub network: Name,
     pub network_uid: Uuid,
     pub targets: Vec<FloatingIpTarget>,
+    /// The host address of the virtual address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub virtual_host_address: Option<Ipv4Addr>,
 }
 
 impl FloatingIpBinding {

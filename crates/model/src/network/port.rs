@@ -85,6 +85,12 @@ impl PortSpec {
     pub fn addresses(&self) -> Vec<IpAddr> {
         self.ipv4.map(IpAddr::V4).into_iter().chain(self.ipv6.map(IpAddr::V6)).collect()
     }
+
+    /// Whether the guest may use the address in addition to its own.
+    pub fn allows(&self, address: impl Into<IpAddr>) -> bool {
+        let address = address.into();
+        self.allowed_addresses.iter().any(|block| block.contains(address))
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

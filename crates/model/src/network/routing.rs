@@ -39,4 +39,7 @@ pub struct UnderlayNode {
     pub number: u64,
     /// The member's `HOST:PORT`; may be empty in a single-node cluster.
     pub address: String,
+    /// Its guests could forge VXLAN packets, so the other nodes accept none from it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_excluded: bool,
 }

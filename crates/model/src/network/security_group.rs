@@ -1,6 +1,7 @@
 //! Security groups: stateful firewall rules for ports.
 
-use std::fmt;
+mod text;
+
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,7 @@ use crate::kind::{
 };
 use crate::meta::{Kind, Scope};
 use crate::name::Name;
+pub use text::RuleList;
 
 const RULES_MAX: usize = 256;
 
@@ -83,11 +85,23 @@ pub struct SecurityRule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 65535)]
     pub last_port: Option<u16>,
+    /// For protocol `ip`: the IP protocol, such as 47 for GRE.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 255)]
+    pub protocol_number: Option<u8>,
+    /// For protocols `icmpv4` and `icmpv6`. Absent means all types.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 255)]
+    pub icmp_type: Option<u8>,
+    /// Absent means all codes of the type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 255)]
+    pub icmp_code: Option<u8>,
     /// The addresses of the other side. Without `cidr` and `group`, the rule allows any address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub cidr: Option<Cidr>,
-    /// The other side is a port of this group on the same network.
+    /// The other side is a port of this group on the same network, or on one with the same router.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<Name>,
 }
@@ -111,6 +125,10 @@ pub enum IpProtocol {
     /// ICMP for IPv4 and IPv6.
     Icmp,
     Any,
+    Icmpv4,
+    Icmpv6,
+    /// The protocol that `protocol_number` names.
+    Ip,
 }
 
 impl IpProtocol {
@@ -120,6 +138,9 @@ impl IpProtocol {
             Self::Udp => "udp",
             Self::Icmp => "icmp",
             Self::Any => "any",
+            Self::Icmpv4 => "icmpv4",
+            Self::Icmpv6 => "icmpv6",
+            Self::Ip => "ip",
         }
     }
 
@@ -132,10 +153,29 @@ impl FromStr for IpProtocol {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let mut all = [Self::Tcp, Self::Udp, Self::Icmp, Self::Any].into_iter();
-        all.find(|protocol| protocol.as_str().eq_ignore_ascii_case(text))
-            .ok_or_else(|| Error::invalid("protocol", "the protocol must be tcp, udp, icmp or any"))
+        let all =
+            [Self::Tcp, Self::Udp, Self::Icmp, Self::Icmpv4, Self::Icmpv6, Self::Ip, Self::Any];
+        let found = all.into_iter().find(|protocol| protocol.as_str().eq_ignore_ascii_case(text));
+        found.ok_or_else(|| {
+            Error::invalid(
+                "protocol",
+                "the protocol must be tcp, udp, icmp, icmpv4, icmpv6, ip or any",
+            )
+        })
     }
+}
+
+/// Checks a number for [`IpProtocol::Ip`]. A protocol that has a variant is written as that.
+pub fn check_protocol_number(number: u8) -> Result<()> {
+    let name = match number {
+        0 => return Err(Error::invalid("", "a protocol number must be between 1 and 255")),
+        1 => "icmp",
+        6 => "tcp",
+        17 => "udp",
+        58 => "icmpv6",
+        _ => return Ok(()),
+    };
+    Err(Error::invalid("", format!("write protocol {number} as {name}")))
 }
 
 impl SecurityRule {
@@ -144,7 +184,22 @@ impl SecurityRule {
         self.port.map(|first| (first, self.last_port.unwrap_or(first)))
     }
 
+    /// Whether the rule's protocol exists in IPv4, or else in IPv6.
+    pub fn applies_to(&self, is_ipv4: bool) -> bool {
+        match self.protocol {
+            IpProtocol::Icmpv4 => is_ipv4,
+            IpProtocol::Icmpv6 => !is_ipv4,
+            _ => true,
+        }
+    }
+
+    /// Whether it selects more than TCP, UDP, all of ICMP, or everything.
+    pub fn has_protocol_details(&self) -> bool {
+        matches!(self.protocol, IpProtocol::Icmpv4 | IpProtocol::Icmpv6 | IpProtocol::Ip)
+    }
+
     fn check(&self) -> Result<()> {
+        self.check_protocol()?;
         let message = match self.ports() {
             _ if self.cidr.is_some() && self.group.is_some() => {
                 "a rule has either an address block or a group"
@@ -158,98 +213,22 @@ impl SecurityRule {
         Err(Error::invalid("", message))
     }
 
-    /// Reads `from=PEER` or `to=PEER`.
-    fn parse_peer(&mut self, text: &str) -> Result<()> {
-        let (word, peer) = text.split_once('=').ok_or_else(malformed)?;
-        self.direction = match word.to_ascii_lowercase().as_str() {
-            "from" => TrafficDirection::Ingress,
-            "to" => TrafficDirection::Egress,
-            _ => return Err(malformed()),
+    fn check_protocol(&self) -> Result<()> {
+        // An older client would drop the type of an `icmp` rule, and write a wider rule back.
+        let is_icmp = matches!(self.protocol, IpProtocol::Icmpv4 | IpProtocol::Icmpv6);
+        let message = match (self.protocol, self.protocol_number) {
+            _ if self.icmp_type.is_some() && !is_icmp => "only icmpv4 and icmpv6 have types",
+            _ if self.icmp_code.is_some() && self.icmp_type.is_none() => {
+                "an ICMP code needs its type"
+            }
+            _ if self.cidr.is_some_and(|cidr| !self.applies_to(cidr.is_ipv4())) => {
+                "the address block and the version of ICMP do not match"
+            }
+            (IpProtocol::Ip, Some(number)) => return check_protocol_number(number),
+            (IpProtocol::Ip, None) => "protocol ip needs a number; any allows all protocols",
+            (_, Some(_)) => "only protocol ip has a number",
+            (_, None) => return Ok(()),
         };
-        match peer.strip_prefix("group:") {
-            Some(group) => self.group = Some(Name::new(group)?),
-            None if peer.eq_ignore_ascii_case("any") => {}
-            None => self.cidr = Some(peer.parse()?),
-        }
-        Ok(())
-    }
-}
-
-fn malformed() -> Error {
-    Error::invalid("", "a rule has the form PROTOCOL[:PORT[-PORT]][:from=PEER|:to=PEER]")
-        .hint("for example tcp:80, tcp:22:from=group:admin or udp:53:to=10.0.0.0/8")
-}
-
-impl FromStr for SecurityRule {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self> {
-        let text = text.trim();
-        let (protocol, mut rest) = text.split_once(':').unwrap_or((text, ""));
-        let protocol = protocol.parse().map_err(|_| malformed())?;
-        let mut rule = Self { protocol, ..Self::default() };
-        if rest.starts_with(|c: char| c.is_ascii_digit()) {
-            let (ports, peer) = rest.split_once(':').unwrap_or((rest, ""));
-            let number = |text: &str| {
-                let invalid = || Error::invalid("", "a port must be between 1 and 65535");
-                text.parse::<u16>().map_err(|_| invalid())
-            };
-            let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
-            let (first, last) = (number(first)?, number(last)?);
-            rule.port = Some(first);
-            rule.last_port = (last != first).then_some(last);
-            rest = peer;
-        }
-        // A trailing colon is probably an empty variable, and must not open all ports.
-        if text.ends_with(':') && !text.ends_with("::") {
-            return Err(malformed());
-        }
-        if !rest.is_empty() {
-            rule.parse_peer(rest)?;
-        }
-        rule.check()?;
-        Ok(rule)
-    }
-}
-
-impl fmt::Display for SecurityRule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.protocol.as_str())?;
-        match self.ports() {
-            Some((first, last)) if first == last => write!(f, ":{first}")?,
-            Some((first, last)) => write!(f, ":{first}-{last}")?,
-            None => {}
-        }
-        let is_egress = self.direction == TrafficDirection::Egress;
-        let word = if is_egress { "to" } else { "from" };
-        match (&self.group, self.cidr) {
-            (Some(group), _) => write!(f, ":{word}=group:{group}"),
-            (None, Some(cidr)) => write!(f, ":{word}={cidr}"),
-            (None, None) if is_egress => f.write_str(":to=any"),
-            (None, None) => Ok(()),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rules_are_printed_as_they_are_written() {
-        let rules = "tcp:80 tcp udp:5000-5010:from=10.0.0.0/8 tcp:22:from=group:admin icmp \
-                     any:to=any tcp:443:to=fd00::/8";
-        for text in rules.split_whitespace() {
-            assert_eq!(text.parse::<SecurityRule>().unwrap().to_string(), text);
-        }
-    }
-
-    #[test]
-    fn malformed_rules_are_rejected() {
-        let rules = "80 tcp: tcp:: tcp:0 tcp:70000 tcp:9-3 icmp:8 tcp:80:from= tcp:80:via=any \
-                     tcp:80,443 tcp:http tcp:22:from=group:A;b tcp:22:from=10.0.0.1/8";
-        for text in rules.split_whitespace() {
-            assert!(text.parse::<SecurityRule>().is_err(), "{text}");
-        }
+        Err(Error::invalid("", message))
     }
 }

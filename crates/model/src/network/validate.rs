@@ -1,7 +1,7 @@
 //! Validation of network specs.
 
 use super::addressing::RESERVED;
-use super::{Cidr, NetworkKind, NetworkSpec};
+use super::{Cidr, MTU_MAX, NetworkKind, NetworkSpec};
 use crate::error::{Error, Result};
 
 /// Maximum length of a Linux interface name in bytes (`IFNAMSIZ` without the final zero).
@@ -19,6 +19,9 @@ impl NetworkSpec {
             ("subnet", self.subnet.is_some(), NetworkKind::Managed),
             ("subnet6", self.subnet6.is_some(), NetworkKind::Managed),
             ("mtu", self.mtu.is_some(), NetworkKind::Managed),
+            ("dns_servers", !self.dns_servers.is_empty(), NetworkKind::Managed),
+            ("search_domains", !self.search_domains.is_empty(), NetworkKind::Managed),
+            ("router", self.router.is_some(), NetworkKind::Managed),
         ];
         let misplaced = fields.into_iter().find(|(_, is_set, kind)| *is_set && *kind != self.kind);
         if let Some((field, _, kind)) = misplaced {
@@ -82,10 +85,10 @@ impl NetworkSpec {
             let message = "an IPv6 subnet must be a global or unique local /64";
             return Err(Error::invalid("spec.subnet6", message).hint("for example fd10::/64"));
         }
-        if self.mtu.is_some_and(|mtu| !(1280..=8950).contains(&mtu)) {
+        if self.mtu.is_some_and(|mtu| !(1280..=MTU_MAX).contains(&mtu)) {
             return Err(Error::invalid("spec.mtu", "the MTU must be between 1280 and 8950"));
         }
-        Ok(())
+        self.check_dns()
     }
 }
 

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use novacron_model::Result;
+use novacron_model::network::dns;
 use rustix::process::Signal;
 
 use super::process::{has_argument, signal};
@@ -88,6 +90,12 @@ impl Files {
         let names = network.ports.iter().flat_map(|port| {
             port.spec.addresses().into_iter().map(move |ip| format!("{ip} {}", port.spec.vm))
         });
+        let names = names.chain(network.routed_ports.iter().flat_map(|port| {
+            let name = format!("{}.{}", port.spec.vm, dns::domain(port.spec.network.as_str()));
+            let mut addresses = port.spec.addresses();
+            addresses.retain(|address| address.is_ipv4() || overlay.subnet6.is_some());
+            addresses.into_iter().map(move |ip| format!("{ip} {name}"))
+        }));
         // dnsmasq would read a name such as `101` or `ignore` here as a lease time or a keyword. It
         // finds a lease's host name in the hosts file.
         let leases = network.local_ports().filter_map(|port| {
@@ -123,18 +131,19 @@ impl Files {
         resolvers: &Resolvers,
     ) -> Vec<String> {
         let Overlay { subnet, mtu, .. } = overlay;
-        let (name, first) = (&network.name, subnet.address());
+        let domain = dns::domain(network.name.as_str());
+        let first = subnet.address();
         let (public, pid_file) = (self.public_dir.display(), self.process().pid_file());
         let netmask = std::net::Ipv4Addr::from_bits(!(subnet.size() - 1));
-        let forwarding = resolvers.forwarding_config(*subnet);
+        let forwarding = resolvers.forwarding_config(&overlay.subnets());
         let mut config = lines(&format!(
             "interface=br0
              except-interface=lo
              no-hosts
              addn-hosts={public}/hosts
              {forwarding}
-             domain={name}.internal
-             local=/{name}.internal/
+             domain={domain}
+             local=/{domain}/
              expand-hosts
              domain-needed
              dhcp-range={first},static,{netmask},1h
@@ -157,6 +166,9 @@ impl Files {
             config.push(format!("dhcp-range={},ra-stateless,64", subnet.address()));
             config.push(format!("ra-param=br0,mtu:{mtu},600"));
         }
+        let routed = overlay.routed.iter().map(|routed| dns::domain(routed.name.as_str()));
+        config.extend(routed.map(|domain| format!("local=/{domain}/")));
+        config.extend(dns_options(overlay));
         config
     }
 
@@ -167,6 +179,30 @@ impl Files {
         let _ = fs::remove_dir_all(&self.public_dir);
         let _ = self.public_dir.parent().map(fs::remove_dir);
     }
+}
+
+/// The DHCP options that replace dnsmasq's defaults: itself as the server, and its own domain.
+fn dns_options(overlay: &Overlay) -> Vec<String> {
+    let mut options = Vec::new();
+    let mut add = |family: &str, name: &str, values: Vec<String>| {
+        if family == "option" || overlay.subnet6.is_some() {
+            // Without values, the option is not sent. Some clients do not ask for the search list.
+            let key = if values.is_empty() { "dhcp-option" } else { "dhcp-option-force" };
+            let fields = [vec![format!("{family}:{name}")], values].concat();
+            options.push(format!("{key}={}", fields.join(",")));
+        }
+    };
+    if !overlay.dns_servers.is_empty() {
+        let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =
+            overlay.dns_servers.iter().copied().partition(IpAddr::is_ipv4);
+        add("option", "dns-server", v4.iter().map(IpAddr::to_string).collect());
+        add("option6", "dns-server", v6.iter().map(|server| format!("[{server}]")).collect());
+    }
+    if overlay.search.len() > 1 {
+        add("option", "domain-search", overlay.search.clone());
+        add("option6", "domain-search", overlay.search.clone());
+    }
+    options
 }
 
 /// Whether an address now belongs to another MAC address. dnsmasq would not offer it until the old

@@ -29,8 +29,9 @@ pub(super) fn chains(
     let ids: Vec<u32> = overlays.flat_map(identifiers).collect();
     let (mut input, mut output) = (Vec::new(), Vec::new());
     if !ids.is_empty() {
-        if !desired.members.is_empty() {
-            input.push(format!("udp dport {VXLAN_PORT} ip saddr {} accept", set(&desired.members)));
+        let trusted: Vec<_> = desired.members.difference(&desired.excluded).collect();
+        if !trusted.is_empty() {
+            input.push(format!("udp dport {VXLAN_PORT} ip saddr {} accept", set(trusted)));
         }
         input.push(format!("udp dport {VXLAN_PORT} @th,96,24 {} drop", set(&ids)));
     }

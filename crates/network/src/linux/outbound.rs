@@ -54,7 +54,7 @@ impl Outbound {
         let mut overlays = desired.networks.iter().filter_map(NetworkConfig::overlay);
         let mut relay_error = None;
         if resolvers.need_relay()
-            || overlays.any(|overlay| resolvers.need_relay_for(overlay.subnet))
+            || overlays.any(|overlay| resolvers.need_relay_for(&overlay.subnets()))
         {
             relay_error = resolvers.ensure_relay(&self.relay_dir).err();
         } else {

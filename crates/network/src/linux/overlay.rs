@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
 use novacron_model::Result;
+use novacron_model::network::MTU_MAX;
 use novacron_model::network::addressing::{self, HOST_BLOCK, NODE_BLOCK, format_mac};
 use serde_json::Value;
 use uuid::Uuid;
@@ -82,6 +83,7 @@ pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Res
     // Lets port forwards on loopback addresses leave through the uplink.
     Namespace::HOST.sysctl(&[(format!("ipv4/conf/{uplink}/route_localnet").as_str(), "1")])?;
     namespace.batch("ip", &[], &router_commands(overlay, &existing))?;
+    remove_outgrown_address(namespace, overlay)?;
     ensure_guest_routes(namespace, "-4")?;
     ensure_ipv6(namespace, &uplink, overlay)?;
     // A connection keeps the translation of its first packet, which was for the other way out.
@@ -109,11 +111,14 @@ fn router_commands(overlay: &Overlay, existing: &[Value]) -> Vec<String> {
         let is_set = find(name).is_some_and(|link| link["address"] == mac);
         if is_set { String::new() } else { format!("address {mac}") }
     });
-    lines(&format!(
+    // Running guests may have an earlier MTU of the network, so the bridge's ports set no limit.
+    let is_small_port = |link: &&Value| link["master"] == "br0" && link["mtu"] != MTU_MAX;
+    let ports = existing.iter().filter(is_small_port).filter_map(|link| link["ifname"].as_str());
+    let mut commands = lines(&format!(
         "{create}
          link set lo up
-         link set br0 {bridge_mac} mtu {mtu} up
-         link set vx0 master br0 mtu {mtu} up
+         link set br0 {bridge_mac} up
+         link set vx0 master br0 mtu {MTU_MAX} up
          link set rt0 {link_mac} mtu {mtu} up
          link set up0 mtu {mtu} up
          address replace {router}/{prefix} dev br0
@@ -124,7 +129,26 @@ fn router_commands(overlay: &Overlay, existing: &[Value]) -> Vec<String> {
          route replace throw {NODE_BLOCK} table 100
          route replace throw {subnet} table 100
          route replace {default} table 100"
-    ))
+    ));
+    commands.extend(ports.map(|name| format!("link set {name} mtu {MTU_MAX}")));
+    // Last, because a bridge follows its ports until it is given another MTU than it has.
+    commands.push(format!("link set br0 mtu {mtu}"));
+    commands
+}
+
+/// Deletes the router's address with the prefix that the subnet had before it grew. Its broadcast
+/// address may now be a guest's.
+fn remove_outgrown_address(namespace: &Namespace, overlay: &Overlay) -> Result<()> {
+    let links = namespace.list("ip", &["-4", "address", "show", "dev", "br0"])?;
+    let addresses = links.iter().filter_map(|link| link["addr_info"].as_array()).flatten();
+    let router = overlay.subnet.nth_v4(1);
+    let deletions: Vec<String> = addresses
+        .filter(|address| address["local"] == router.to_string())
+        .filter_map(|address| address["prefixlen"].as_u64())
+        .filter(|prefix| *prefix != u64::from(overlay.subnet.prefix()))
+        .map(|prefix| format!("address delete {router}/{prefix} dev br0"))
+        .collect();
+    namespace.batch("ip", &[], &deletions)
 }
 
 /// Routes the guests' packets by table 100. The router's own use the node's uplink.
@@ -192,6 +216,9 @@ impl Entries {
                 entries.forwarding.insert(entry("vx0", mac, underlay));
             }
         }
+        // Their routers must hear when a virtual address moves.
+        let routers = network.routed_ports.iter().flat_map(|port| &port.remote);
+        entries.forwarding.extend(routers.map(|node| entry("vx0", FLOOD, node)));
         entries
     }
 

@@ -243,7 +243,8 @@ fn group_rules(network: &NetworkConfig) -> Vec<Definition> {
     let referenced: BTreeSet<&Name> =
         network.groups.values().flatten().filter_map(|rule| rule.group.as_ref()).collect();
     for group in referenced {
-        let members = network.ports.iter().filter(|port| port.spec.security_groups.contains(group));
+        let reachable = network.ports.iter().chain(&network.routed_ports);
+        let members = reachable.filter(|port| port.spec.security_groups.contains(group));
         let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =
             members.flat_map(|port| port.spec.addresses()).partition(IpAddr::is_ipv4);
         for (prefix, kind, addresses) in [("ip", "ipv4_addr", v4), ("ip6", "ipv6_addr", v6)] {
@@ -265,6 +266,9 @@ fn render(rule: &SecurityRule) -> Vec<String> {
     let protocol = match (rule.protocol, rule.ports()) {
         (IpProtocol::Any, _) => String::new(),
         (IpProtocol::Icmp, _) => "meta l4proto { 1, 58 }".to_owned(),
+        (IpProtocol::Icmpv4, _) => icmp(rule, "icmp", 1),
+        (IpProtocol::Icmpv6, _) => icmp(rule, "icmpv6", 58),
+        (IpProtocol::Ip, _) => format!("meta l4proto {}", rule.protocol_number.unwrap_or_default()),
         (protocol, None) => format!("meta l4proto {}", protocol.as_str()),
         (protocol, Some((first, last))) if first == last => {
             format!("{} dport {first}", protocol.as_str())
@@ -274,11 +278,21 @@ fn render(rule: &SecurityRule) -> Vec<String> {
     let side = if rule.direction == TrafficDirection::Ingress { "saddr" } else { "daddr" };
     let peers = match (&rule.group, rule.cidr) {
         (Some(group), _) => ["ip", "ip6"]
+            .into_iter()
+            .filter(|family| rule.applies_to(*family == "ip"))
             .map(|family| format!("{family} {side} @{}", identifier(family, group)))
-            .to_vec(),
+            .collect(),
         (None, Some(cidr)) if cidr.is_ipv4() => vec![format!("ip {side} {cidr}")],
         (None, Some(cidr)) => vec![format!("ip6 {side} {cidr}")],
         (None, None) => vec![String::new()],
     };
     peers.iter().map(|peer| format!("{peer} {protocol} accept")).collect()
+}
+
+fn icmp(rule: &SecurityRule, name: &str, number: u8) -> String {
+    match (rule.icmp_type, rule.icmp_code) {
+        (Some(kind), Some(code)) => format!("{name} type {kind} {name} code {code}"),
+        (Some(kind), None) => format!("{name} type {kind}"),
+        (None, _) => format!("meta l4proto {number}"),
+    }
 }

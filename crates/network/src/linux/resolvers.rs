@@ -71,15 +71,17 @@ impl Resolvers {
             || self.servers.iter().all(|server| server.address.is_ipv6())
     }
 
-    /// Like [`Self::need_relay`], for a network. It would look for a resolver in its own subnet
+    /// Like [`Self::need_relay`], for a network. It would look for a resolver in these subnets
     /// among its guests.
-    pub fn need_relay_for(&self, subnet: Cidr) -> bool {
-        self.need_relay() || self.servers.iter().any(|server| subnet.contains(server.address))
+    pub fn need_relay_for(&self, subnets: &[Cidr]) -> bool {
+        let is_shadowed =
+            |server: &Nameserver| subnets.iter().any(|subnet| subnet.contains(server.address));
+        self.need_relay() || self.servers.iter().any(is_shadowed)
     }
 
     /// The lines that tell a network's dnsmasq where to forward queries.
-    pub fn forwarding_config(&self, subnet: Cidr) -> String {
-        if self.need_relay_for(subnet) {
+    pub fn forwarding_config(&self, subnets: &[Cidr]) -> String {
+        if self.need_relay_for(subnets) {
             format!("no-resolv\nserver={}#{}", DNS_RELAY.ip(), DNS_RELAY.port())
         } else {
             format!("resolv-file={}", self.file)
@@ -137,7 +139,8 @@ mod tests {
         const RELAY: &str = "no-resolv\nserver=240.0.0.1#7653";
         const UPSTREAM: &str = "nameserver 198.51.100.9";
         let config = |system: &str, resolved: &str| {
-            Resolvers::choose(system, resolved).forwarding_config("203.0.113.0/24".parse().unwrap())
+            Resolvers::choose(system, resolved)
+                .forwarding_config(&["203.0.113.0/24".parse().unwrap()])
         };
         assert_eq!(config(UPSTREAM, ""), "resolv-file=/etc/resolv.conf");
         assert_eq!(

@@ -64,6 +64,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         hostname: name.to_string(),
         host_ports: None,
+        lacks_packet_filter: false,
         boot_id: "1".to_owned(),
         started: SystemClock.now(),
         cpus: size.cpus,

@@ -1,5 +1,6 @@
 //! Managed networks, bridges and port forwards.
 
+mod agreement;
 mod balancer;
 pub mod bridges;
 mod defaults;
@@ -8,7 +9,9 @@ pub mod flush;
 mod host;
 pub mod isolation;
 pub mod ports;
+mod routed;
 pub mod routing;
+mod settings;
 mod spoofing;
 pub mod two_tier;
 pub mod vlan;

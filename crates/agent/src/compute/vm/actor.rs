@@ -281,9 +281,11 @@ impl Actor {
         (cpu::for_new_guest(&baseline, vm), baseline.platform.clone())
     }
 
-    /// Reads the machine type and the tuning of this node's guest, once per process.
+    /// Reads the machine type and the tuning of this node's guest, once per process and
+    /// after a change of its NICs.
     async fn record_hardware(&mut self, vm: &Object<Vm>, guest: Option<&Guest>) {
-        let is_due = vm.status.migration.is_none() && !self.local_state.platform_read;
+        let is_due = vm.status.migration.is_none()
+            && (!self.local_state.platform_read || platform::lacks_mtus(&self.node, &self.runtime));
         let Some(guest) = guest.filter(|_| is_due) else { return };
         let (node, runtime) = (&self.node, &mut self.runtime);
         self.local_state.platform_read = platform::record(node, guest, runtime).await

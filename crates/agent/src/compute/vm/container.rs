@@ -67,8 +67,9 @@ fn addresses(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<BTreeMap<us
             (port.ipv4, network.spec.subnet, usize::try_from(port.nic))
         {
             let mtu = network.status.effective_mtu(&network.spec);
-            let domain = format!("{name}.internal");
-            all.insert(nic, NicAddress { ipv4, subnet, ipv6: port.ipv6, mtu, domain });
+            let search = network.spec.search_list(name.as_str());
+            let dns_servers = network.spec.dns_servers;
+            all.insert(nic, NicAddress { ipv4, subnet, ipv6: port.ipv6, mtu, dns_servers, search });
         }
     }
     Ok(all)

@@ -15,8 +15,8 @@ use novacron_model::storage::image::ImageKind;
 use novacron_model::{Error, Image, Name, Network, Object, Result, Vm, Volume, network};
 use novacron_store::{Key, Snapshot, object};
 
-use super::storage_migration;
 use super::view::{Disks, Unready};
+use super::{guest_network, storage_migration};
 use crate::compute::affinity;
 use crate::config::CidataRequest;
 use crate::node::{Node, project_of};
@@ -124,7 +124,7 @@ pub(crate) async fn build(
         boot: boot(node, state, key, vm).await?,
         drives: drives(node, state, key, vm, &vm.spec.disks).await?,
         cdroms: cdroms(node, state, key, vm).await?,
-        cidata: cidata(node, key, vm).await?,
+        cidata: cidata(node, state, key, vm).await?,
         container: Box::pin(super::container::build(node, state, key, vm)).await?,
         paused,
         ..without_storage(node, state, key, vm)?
@@ -303,8 +303,24 @@ async fn boot(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Resu
     Ok(pool.require_images()?.image(image.meta.uid).await?.boot)
 }
 
-async fn cidata(node: &Node, key: &Key, vm: &Object<Vm>) -> Result<Option<PathBuf>> {
-    let Some(cloud_init) = vm.spec.cloud_init.clone() else { return Ok(None) };
+async fn cidata(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    vm: &Object<Vm>,
+) -> Result<Option<PathBuf>> {
+    let Some(mut cloud_init) = vm.spec.cloud_init.clone() else { return Ok(None) };
+    if cloud_init.network_config.is_none() {
+        let specs = vm.spec.nics.as_deref().unwrap_or_default();
+        let project = Some(project_of(key)?);
+        let is_managed = |index: usize| {
+            let name = specs[index].network.as_ref().map_or(network::DEFAULT, Name::as_str);
+            let found = object::get::<Network>(state, project, name).ok().flatten();
+            found.is_some_and(|network| network.spec.subnet.is_some())
+        };
+        cloud_init.network_config =
+            guest_network::config(&nics(state, key, vm, specs)?, is_managed);
+    }
     let password = match &cloud_init.password {
         Some(secret) => Some(node.config.secrets.open(key, secret).await?),
         None => None,

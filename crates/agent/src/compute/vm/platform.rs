@@ -1,8 +1,10 @@
 //! Determines the machine type of a running guest.
 
 use novacron_driver::Phase;
+use novacron_model::compute::vm::platform::ETHERNET_MTU;
 use novacron_model::compute::vm::{Platform, Runtime};
 use novacron_model::{Node as NodeKind, Object, Vm};
+use novacron_store::version::NETWORK_SETTINGS;
 use novacron_store::{Snapshot, object};
 
 use super::view::Guest;
@@ -34,8 +36,20 @@ pub(super) async fn record(node: &Node, guest: &Guest, runtime: &mut Runtime) ->
     let Ok(platform) = node.drivers.of_handle(&guest.handle).platform(&guest.handle).await else {
         return false;
     };
-    if platform.is_some() {
-        hardware.platform = platform;
+    if let Some(mut platform) = platform {
+        let count = if node.has_version(NETWORK_SETTINGS) { hardware.nics.len() } else { 0 };
+        platform.nic_mtus.resize(count, ETHERNET_MTU);
+        hardware.platform = Some(platform);
     }
     true
+}
+
+/// Whether the record of the NICs' MTUs is missing, as it is after a change of the NICs.
+pub(super) fn lacks_mtus(node: &Node, runtime: &Runtime) -> bool {
+    let Some(hardware) = &runtime.hardware else { return false };
+    hardware
+        .platform
+        .as_ref()
+        .is_some_and(|platform| platform.nic_mtus.len() != hardware.nics.len())
+        && node.has_version(NETWORK_SETTINGS)
 }

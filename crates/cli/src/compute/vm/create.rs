@@ -71,9 +71,9 @@ struct SpecArgs {
     /// Forward a host port to the guest ([ADDR:]HOST:GUEST[/udp]); may be repeated
     #[arg(long = "port", value_name = "PORTS", value_parser = typed::<PortText>)]
     ports: Vec<PortText>,
-    /// Network to attach the VM to
-    #[arg(long)]
-    network: Option<String>,
+    /// Network to attach the VM to; repeat it for further NICs
+    #[arg(long = "network", value_name = "NETWORK")]
+    networks: Vec<String>,
     #[command(flatten)]
     port: PortArgs,
     /// Restart policy when the guest exits; always includes a clean shutdown [default: on-failure]
@@ -232,12 +232,13 @@ fn disks(args: &SpecArgs) -> Vec<Value> {
 
 fn nics(args: &SpecArgs) -> Result<Option<Value>> {
     let mut nic = args.port.fields(&ClearPortArgs::default());
-    if args.network.is_none() && args.ports.is_empty() && nic == json!({}) {
+    if args.networks.is_empty() && args.ports.is_empty() && nic == json!({}) {
         return Ok(None);
     }
     nic["ports"] = ports(&args.ports)?;
-    put(&mut nic, "network", args.network.as_deref());
-    Ok(Some(json!([nic])))
+    put(&mut nic, "network", args.networks.first().map(String::as_str));
+    let further = args.networks.iter().skip(1).map(|network| json!({"network": network}));
+    Ok(Some([nic].into_iter().chain(further).collect()))
 }
 
 pub(super) fn ports(ports: &[PortText]) -> Result<Value> {

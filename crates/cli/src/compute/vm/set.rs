@@ -41,9 +41,9 @@ pub struct SetArgs {
     restart: Option<create::Restart>,
     #[command(flatten)]
     ha: HaArgs,
-    /// Network of the first NIC
-    #[arg(long)]
-    network: Option<String>,
+    /// Network of the first NIC; repeat it for the next NICs
+    #[arg(long = "network", value_name = "NETWORK")]
+    networks: Vec<String>,
     #[command(flatten)]
     port: PortArgs,
     #[command(flatten)]
@@ -117,8 +117,7 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     let ports = args.no_ports || !args.ports.is_empty();
     let nic_count = args.remove_nic.is_some() || !args.add_nics.is_empty();
     let mut nic = args.port.fields(&args.clear_port);
-    put(&mut nic, "network", args.network.as_deref());
-    let first_nic = ports || nic != json!({});
+    let first_nic = ports || !args.networks.is_empty() || nic != json!({});
     let lists = media || first_nic || nic_count;
     if !lists && args.placement.is_empty() {
         args.placement.put(&mut spec, None);
@@ -135,15 +134,18 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
             if ports {
                 nic["ports"] = create::ports(&args.ports)?;
             }
-            spec["nics"] = nics(vm["spec"].get("nics"), nic);
+            spec["nics"] = nics(vm["spec"].get("nics"), nic, &args.networks);
         }
         if nic_count {
             let current = spec.get("nics").or(vm["spec"].get("nics"));
             spec["nics"] = resized_nics(current, args.remove_nic, &args.add_nics)?;
         }
     }
-    let resizes =
-        nic_count || spec.get("devices").is_some() || args.cpus.is_some() || args.memory.is_some();
+    let resizes = args.networks.len() > 1
+        || nic_count
+        || spec.get("devices").is_some()
+        || args.cpus.is_some()
+        || args.memory.is_some();
     let mut vm = set::patch(session, &NOUN, &args.name, &args.labels, spec).await?;
     if resizes {
         vm = wait_for_hotplug(session, &args.name, vm).await?;
@@ -216,11 +218,13 @@ fn resized_nics(current: Option<&Value>, remove: Option<usize>, add: &[String]) 
     Ok(Value::Array(nics))
 }
 
-/// Applies `settings` to the first NIC, creating it if the VM has none.
-fn nics(current: Option<&Value>, settings: Value) -> Value {
+/// Applies `settings` to the first NIC, and `networks` to the NICs in order. Adds those that the VM
+/// lacks.
+fn nics(current: Option<&Value>, settings: Value, networks: &[String]) -> Value {
     let mut nics = current.and_then(Value::as_array).cloned().unwrap_or_default();
-    if nics.is_empty() {
-        nics.push(json!({}));
+    nics.resize(nics.len().max(networks.len()).max(1), json!({}));
+    for (nic, network) in nics.iter_mut().zip(networks) {
+        nic["network"] = json!(network);
     }
     if let (Some(first), Value::Object(settings)) = (nics[0].as_object_mut(), settings) {
         first.extend(settings);
@@ -236,9 +240,11 @@ mod tests {
     fn settings_are_those_of_the_first_nic() {
         let current = json!([{"network": "lan", "ports": [1]}, {"network": "other"}]);
         let expected = json!([{"network": "lan", "ports": [2]}, {"network": "other"}]);
-        assert_eq!(nics(Some(&current), json!({"ports": [2]})), expected);
+        assert_eq!(nics(Some(&current), json!({"ports": [2]}), &[]), expected);
         let expected = json!([{"network": "dmz", "ports": [1]}, {"network": "other"}]);
-        assert_eq!(nics(Some(&current), json!({"network": "dmz"})), expected);
-        assert_eq!(nics(Some(&json!([])), json!({"ports": []})), json!([{"ports": []}]));
+        assert_eq!(nics(Some(&current), json!({}), &["dmz".into()]), expected);
+        let expected = json!([{"network": "a", "ports": [1]}, {"network": "b"}, {"network": "c"}]);
+        assert_eq!(nics(Some(&current), json!({}), &["a", "b", "c"].map(String::from)), expected);
+        assert_eq!(nics(Some(&json!([])), json!({"ports": []}), &[]), json!([{"ports": []}]));
     }
 }

@@ -1,12 +1,13 @@
 //! Validates NICs: their networks and forwarded host ports.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::{Nic, PortForward, Protocol};
 use novacron_model::network::NetworkKind;
 use novacron_model::{AddressPool, Error, Name, Result, Vm, key};
 use novacron_store::{Precondition, Snapshot, Txn, object};
+use serde_json::Value;
 
 use crate::admission::{ProjectRef, display_keys};
 use crate::index::{self, Row, row};
@@ -80,7 +81,12 @@ pub(crate) fn claim_port(
     check_outside_pools(state, address)?;
     let [(name, value), _] = port_rows(port);
     let is_kept = state.indexed(&name, &value, "").iter().any(|key| Some(key.as_str()) == vm_key);
-    if !is_kept {
+    // `0.0.0.0` and `::` have the same rows. Only a load balancer can have the second.
+    let is_widened = |key: &str| {
+        let stored = state.read::<Value>(key).ok().flatten();
+        stored.is_some_and(|stored| stored["spec"]["address"] != "::")
+    };
+    if !is_kept || (address == Ipv6Addr::UNSPECIFIED && vm_key.is_some_and(is_widened)) {
         crate::network::host_ports::check(state, project, port)?;
     }
     for conflict in port_conflicts(port) {

@@ -2,19 +2,38 @@
 
 use std::net::IpAddr;
 
-use novacron_model::compute::vm::Protocol;
-use novacron_model::network::check::{NetworkCheckRequest, NetworkCheckStep};
+use novacron_model::network::check::NetworkCheckRequest;
 use novacron_model::network::port::PortSpec;
-use novacron_model::network::security_group::{IpProtocol, TrafficDirection};
-use novacron_model::network::{ATTACHED_INDEX, NetworkKind, addressing};
-use novacron_model::{Error, FloatingIp, Member, Name, Network, Object, Port, Result, Vm};
+use novacron_model::network::security_group::TrafficDirection;
+use novacron_model::network::{ATTACHED_INDEX, NetworkKind};
+use novacron_model::{Error, Name, Network, Object, Port, Result, Vm};
 use novacron_store::{Snapshot, object};
 use uuid::Uuid;
 
-use super::{Crossing, Peer, Traffic, step};
-use crate::network::{floating_ip, port};
+use super::{Crossing, Peer, Traffic};
+use crate::network::{port, router};
 
-type Path = (NetworkCheckStep, Vec<Crossing>);
+pub(super) struct Path {
+    pub exists: bool,
+    pub reason: String,
+    pub crossings: Vec<Crossing>,
+}
+
+impl Path {
+    pub fn through(crossings: Vec<Crossing>, reason: String) -> Self {
+        Self { exists: true, reason, crossings }
+    }
+
+    pub fn blocked(reason: String) -> Self {
+        Self { exists: false, reason, crossings: Vec::new() }
+    }
+
+    /// The path with another port at its start.
+    pub fn after(mut self, first: Crossing) -> Self {
+        self.crossings.insert(0, first);
+        self
+    }
+}
 
 enum Endpoint {
     Vm(Box<Object<Vm>>),
@@ -32,28 +51,18 @@ pub(super) fn find(
         (Endpoint::Vm(from), Endpoint::Vm(to)) => Ok(finder.between(&from, &to)),
         (Endpoint::Vm(from), Endpoint::Address(to)) => Ok(finder.outbound(&from, to)),
         (Endpoint::Address(from), Endpoint::Vm(to)) => Ok(finder.inbound(from, &to)),
-        (Endpoint::Address(_), Endpoint::Address(_)) => {
-            Err(Error::invalid("to", "at least one side of a check must be a VM"))
+        (Endpoint::Address(from), Endpoint::Address(to)) => {
+            let message = "one side of a check must be a VM, or the destination a floating IP";
+            let floating = finder.floating_ip(to).ok_or_else(|| Error::invalid("to", message))?;
+            Ok(finder.through_floating_ip(&floating, &Peer::at(from)))
         }
     }
 }
 
-fn blocked(reason: String) -> Path {
-    (step("path", false, reason), Vec::new())
-}
-
-fn peer_of(port: &PortSpec) -> Peer {
-    Peer { address: port.ipv4.map(IpAddr::V4), groups: port.security_groups.clone() }
-}
-
-fn external(address: IpAddr) -> Peer {
-    Peer { address: Some(address), groups: Vec::new() }
-}
-
-struct Finder<'a> {
-    state: &'a Snapshot,
-    project: Uuid,
-    traffic: Traffic,
+pub(super) struct Finder<'a> {
+    pub state: &'a Snapshot,
+    pub project: Uuid,
+    pub traffic: Traffic,
 }
 
 impl Finder<'_> {
@@ -67,156 +76,106 @@ impl Finder<'_> {
         Ok(Endpoint::Vm(Box::new(object::expect(self.state, Some(self.project), name.as_str())?)))
     }
 
-    fn ports(&self, vm: &Object<Vm>) -> Vec<PortSpec> {
-        port::of_vm(self.state, vm.meta.uid).into_iter().map(|port| port.spec).collect()
+    pub fn ports(&self, vm: Uuid) -> Vec<PortSpec> {
+        port::of_vm(self.state, vm).into_iter().map(|port| port.spec).collect()
     }
 
-    fn network(&self, name: &Name) -> Option<Object<Network>> {
+    pub fn ports_on(&self, network: Uuid) -> Vec<PortSpec> {
+        let ports = object::indexed::<Port>(self.state, ATTACHED_INDEX, &network.to_string());
+        ports.into_iter().map(|port| port.spec).collect()
+    }
+
+    pub fn network(&self, name: &Name) -> Option<Object<Network>> {
         object::get(self.state, Some(self.project), name.as_str()).ok().flatten()
     }
 
-    fn crossing(&self, port: &PortSpec, direction: TrafficDirection, peer: Peer) -> Crossing {
+    /// The networks that are routed to that of the port.
+    pub fn routed_networks(&self, port: &PortSpec) -> Vec<Object<Network>> {
+        let network = self.network(&port.network);
+        network.map_or_else(Vec::new, |own| router::siblings(self.state, self.project, &own))
+    }
+
+    pub fn egress(&self, port: &PortSpec, peer: Peer) -> Crossing {
+        Crossing { direction: TrafficDirection::Egress, ..self.ingress(port, peer) }
+    }
+
+    pub fn ingress(&self, port: &PortSpec, peer: Peer) -> Crossing {
+        let direction = TrafficDirection::Ingress;
         Crossing { port: port.clone(), direction, peer, traffic: self.traffic }
     }
 
-    /// The path between two ports of one network, with the addresses of one family.
-    fn direct(&self, from: &PortSpec, to: &PortSpec, is_ipv6: bool) -> Path {
-        let peer = |port: &PortSpec| {
-            let peer = peer_of(port);
-            if is_ipv6 { Peer { address: port.ipv6.map(IpAddr::V6), ..peer } } else { peer }
+    /// The path between two ports of one network or router. `destination` is the address of `to`
+    /// that is used.
+    pub fn internal(&self, from: &PortSpec, to: &PortSpec, destination: Peer) -> Path {
+        let source = Peer::of(from, destination.is_ipv4());
+        let reason = if from.network_uid == to.network_uid {
+            format!("both VMs are on network \"{}\"", from.network)
+        } else if let Some(obstacle) = self.routing_obstacle(from, to, &source) {
+            return Path::blocked(obstacle);
+        } else {
+            format!("network \"{}\" is routed to network \"{}\"", from.network, to.network)
         };
-        let crossings = vec![
-            self.crossing(from, TrafficDirection::Egress, peer(to)),
-            self.crossing(to, TrafficDirection::Ingress, peer(from)),
-        ];
-        (step("path", true, format!("both VMs are on network \"{}\"", from.network)), crossings)
+        Path::through(vec![self.egress(from, destination), self.ingress(to, source)], reason)
+    }
+
+    fn routing_obstacle(&self, from: &PortSpec, to: &PortSpec, source: &Peer) -> Option<String> {
+        if source.address.is_none() {
+            return Some(format!("network \"{}\" has no IPv6 subnet", from.network));
+        }
+        let nics = self.ports(to.vm_uid);
+        let is_on_link = nics.iter().any(|nic| nic.network_uid == from.network_uid);
+        (is_on_link || to.nic != 0).then(|| replies_elsewhere(to))
     }
 
     fn between(&self, from: &Object<Vm>, to: &Object<Vm>) -> Path {
-        let targets = self.ports(to);
-        for source in self.ports(from) {
-            if let Some(target) = targets.iter().find(|it| it.network_uid == source.network_uid) {
-                return self.direct(&source, target, false);
+        if from.meta.uid == to.meta.uid {
+            return Path::through(Vec::new(), "it stays inside the VM".to_owned());
+        }
+        let sources = self.ports(from.meta.uid);
+        let targets = self.ports(to.meta.uid);
+        for source in &sources {
+            if let Some(target) = targets.iter().find(|nic| nic.network_uid == source.network_uid) {
+                return self.internal(source, target, Peer::of(target, true));
             }
         }
         let names = |vm: &Object<Vm>| -> Vec<Name> {
             vm.spec.nics.iter().flatten().filter_map(|nic| nic.network.clone()).collect()
         };
-        let is_bridge =
-            |name: &Name| self.network(name).is_some_and(|it| it.spec.kind == NetworkKind::Bridge);
-        match names(from).iter().find(|name| names(to).contains(*name) && is_bridge(name)) {
-            Some(name) => {
-                let reason = format!("both VMs are on network \"{name}\", which is not filtered");
-                (step("path", true, reason), Vec::new())
-            }
-            None => blocked(format!(
-                "VMs \"{}\" and \"{}\" share no managed or bridge network",
-                from.name(),
-                to.name()
-            )),
-        }
-    }
-
-    fn outbound(&self, from: &Object<Vm>, to: IpAddr) -> Path {
-        let ports = self.ports(from);
-        for source in &ports {
-            let uid = source.network_uid.to_string();
-            let neighbours = object::indexed::<Port>(self.state, ATTACHED_INDEX, &uid);
-            if let Some(target) = neighbours.iter().find(|it| it.spec.addresses().contains(&to)) {
-                return self.direct(source, &target.spec, to.is_ipv6());
-            }
-        }
-        let Some(source) = ports.first() else {
-            let reason = format!("VM \"{}\" is on no managed or filtered network", from.name());
-            return (step("path", true, reason), Vec::new());
+        let is_bridge = |name: &Name| {
+            self.network(name).is_some_and(|network| network.spec.kind == NetworkKind::Bridge)
         };
-        let network = self.network(&source.network);
-        if let Some(reason) = network.and_then(|network| self.why_unreachable(&network, to)) {
-            return blocked(reason);
+        if let Some(name) =
+            names(from).iter().find(|name| names(to).contains(*name) && is_bridge(name))
+        {
+            let reason = format!("both VMs are on network \"{name}\", which is not filtered");
+            return Path::through(Vec::new(), reason);
         }
-        let reason = format!("it leaves network \"{}\"", source.network);
-        let crossing = self.crossing(source, TrafficDirection::Egress, external(to));
-        (step("path", true, reason), vec![crossing])
-    }
-
-    fn why_unreachable(&self, network: &Object<Network>, to: IpAddr) -> Option<String> {
-        let (name, spec) = (network.name(), &network.spec);
-        let subnet = spec.subnet?;
-        if spec.subnet.iter().chain(&spec.subnet6).any(|block| block.contains(to)) {
-            let is_router =
-                to == subnet.nth_v4(1) || spec.subnet6.is_some_and(|it| to == it.nth_v6(1));
-            return (!is_router).then(|| format!("no VM on network \"{name}\" has address {to}"));
-        }
-        if to.is_ipv6() && spec.subnet6.is_none() {
-            return Some(format!("network \"{name}\" has no IPv6 subnet"));
-        }
-        let is_node = object::list::<Member>(self.state, None).iter().any(|member| {
-            member.spec.address.rsplit_once(':').is_some_and(|(host, _)| host.parse() == Ok(to))
-        });
-        let gateway = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
-        let owner = match to {
-            IpAddr::V4(to) => floating_ip::node_addresses(self.state).remove(&to),
-            IpAddr::V6(_) => None,
-        };
-        let is_gateway = gateway.is_some_and(|node| owner.as_deref() == Some(node.as_str()));
-        let is_reserved = addressing::RESERVED.iter().any(|block| block.contains(to));
-        (is_node || is_gateway || is_reserved).then(|| format!("guests may not connect to {to}"))
-    }
-
-    fn inbound(&self, from: IpAddr, to: &Object<Vm>) -> Path {
-        let ports = self.ports(to);
-        let entered = |port: &PortSpec, traffic: Traffic, reason: String| {
-            let crossing = self.crossing(port, TrafficDirection::Ingress, external(from));
-            (step("path", true, reason), vec![Crossing { traffic, ..crossing }])
-        };
-        for target in &ports {
-            let uid = target.network_uid.to_string();
-            let neighbours = object::indexed::<Port>(self.state, ATTACHED_INDEX, &uid);
-            if let Some(source) = neighbours.iter().find(|it| it.spec.addresses().contains(&from)) {
-                return self.direct(&source.spec, target, from.is_ipv6());
-            }
-            if target.host_address.is_none() || addressing::NODE_BLOCK.contains(from) {
-                return entered(
-                    target,
-                    self.traffic,
-                    format!("it is on network \"{}\"", target.network),
-                );
-            }
-            let floating = object::indexed::<FloatingIp>(self.state, ATTACHED_INDEX, &uid);
-            for floating in floating.iter().filter(|_| from.is_ipv4()) {
-                if let Some(traffic) = self.translate(floating, &target.vm) {
-                    if self.is_on_link(target, from) {
-                        return blocked(format!(
-                            "{from} is inside the subnet of network \"{}\", so the VM's replies \
-                             do not leave it",
-                            target.network
-                        ));
-                    }
-                    let reason = format!("floating IP \"{}\" leads to the VM", floating.name());
-                    return entered(target, traffic, reason);
-                }
+        if let Some(source) = default_port(&sources) {
+            let routed = self.routed_networks(source);
+            let is_routed =
+                |nic: &&PortSpec| routed.iter().any(|network| network.meta.uid == nic.network_uid);
+            if let Some(target) = targets.iter().find(is_routed) {
+                return self.internal(source, target, Peer::of(target, true));
             }
         }
-        blocked(format!("no floating IP leads this traffic to VM \"{}\"", to.name()))
+        Path::blocked(format!(
+            "VMs \"{}\" and \"{}\" share no managed or bridge network, and no router",
+            from.name(),
+            to.name()
+        ))
     }
+}
 
-    /// Whether the port's guest takes the address for a neighbour on its IPv4 subnet.
-    fn is_on_link(&self, port: &PortSpec, address: IpAddr) -> bool {
-        let subnet = self.network(&port.network).and_then(|network| network.spec.subnet);
-        subnet.is_some_and(|subnet| subnet.contains(address))
-    }
+/// The port of the first NIC, which has a guest's default route.
+pub(super) fn default_port(ports: &[PortSpec]) -> Option<&PortSpec> {
+    ports.iter().find(|port| port.nic == 0)
+}
 
-    /// The traffic that reaches the VM through a floating IP, if any.
-    fn translate(&self, floating: &Object<FloatingIp>, vm: &Name) -> Option<Traffic> {
-        let forward = floating.spec.forwards.iter().find(|forward| {
-            let protocol =
-                if forward.protocol == Protocol::Udp { IpProtocol::Udp } else { IpProtocol::Tcp };
-            (protocol, Some(forward.port)) == (self.traffic.protocol, self.traffic.port)
-        });
-        match forward {
-            Some(forward) => (forward.vm == *vm)
-                .then_some(Traffic { port: Some(forward.guest_port), ..self.traffic }),
-            None => (floating.spec.vm.as_ref() == Some(vm)).then_some(self.traffic),
-        }
-    }
+pub(super) fn replies_elsewhere(port: &PortSpec) -> String {
+    format!("VM \"{}\" replies through another NIC, unless it routes by source address", port.vm)
+}
+
+/// Whether the address is in one of a managed network's subnets.
+pub(super) fn contains(network: &Object<Network>, address: IpAddr) -> bool {
+    network.spec.subnet.iter().chain(&network.spec.subnet6).any(|block| block.contains(address))
 }

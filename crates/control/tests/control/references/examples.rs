@@ -107,6 +107,7 @@ fn network(kind: KindId) -> Value {
         KindId::FloatingIp => json!([
             {"pool": "other"},
             {"pool": "other", "vm": "other"},
+            {"pool": "other", "virtual_address": {"network": "other", "address": "10.1.0.9"}},
             {"pool": "other", "forwards": [{"port": 22, "vm": "other", "guest_port": 22}]},
         ]),
         KindId::LoadBalancer => json!([

@@ -83,7 +83,7 @@ fn json_of(args: &[String], option: &str) -> Vec<Value> {
 #[test]
 fn the_platform_selects_the_machine_type_and_the_panic_device() {
     let machine_type = "pc-q35-rhel9.4.0".to_owned();
-    let platform = novacron_model::compute::vm::Platform { machine_type, pvpanic_pci: false };
+    let platform = novacron_model::compute::vm::Platform::new(machine_type, false);
     let args = args(&Machine { platform: Some(platform), ..machine() });
     assert!(args.contains(&"pc-q35-rhel9.4.0,usb=off".to_owned()), "{args:?}");
     assert!(json_of(&args, "-device").contains(&json!({"driver": "pvpanic"})), "{args:?}");

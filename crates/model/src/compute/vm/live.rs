@@ -186,7 +186,12 @@ impl Hardware {
         match change {
             LiveChange::Cpus(cpus) => self.cpus = *cpus,
             LiveChange::Size { cpus, memory } => (self.cpus, self.memory) = (*cpus, *memory),
-            LiveChange::Nics(nics) => self.nics.clone_from(nics),
+            LiveChange::Nics(nics) => {
+                self.nics.clone_from(nics);
+                if let Some(platform) = &mut self.platform {
+                    platform.nic_mtus.clear();
+                }
+            }
             LiveChange::HostDevices(devices) => self.devices.clone_from(devices),
             LiveChange::Detach(disk) => {
                 self.disks.retain(|old| !same_disk(old, disk));

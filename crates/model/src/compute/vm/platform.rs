@@ -15,6 +15,9 @@ pub const ZSTD: &str = "zstd";
 /// In a hypervisor's `lacks`: a post-copy has no separate channel for urgent pages.
 pub const POST_COPY_PREEMPT: &str = "post_copy_preempt";
 
+/// The MTU that a guest assumes unless its NIC announces another.
+pub const ETHERNET_MTU: u32 = 1500;
+
 /// The machine type and the build-dependent devices of a running guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Platform {
@@ -22,15 +25,23 @@ pub struct Platform {
     pub machine_type: String,
     /// The guest reports kernel panics through a PCI device; otherwise through an ISA device.
     pub pvpanic_pci: bool,
+    /// The MTU that each NIC has announced to the guest; 1500 if it announces none. Empty until it
+    /// has been read from the guest's process, and before cluster version 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nic_mtus: Vec<u32>,
 }
 
 impl Platform {
+    pub fn new(machine_type: String, pvpanic_pci: bool) -> Self {
+        Self { machine_type, pvpanic_pci, nic_mtus: Vec::new() }
+    }
+
     /// The newest of the `local` machine types (newest first) that the most `peers` can run.
     pub fn common(local: &[String], pvpanic_pci: bool, peers: &[HypervisorReport]) -> Option<Self> {
         let runs = |name: &str| peers.iter().filter(|peer| peer.has_machine_type(name)).count();
         let machine_type = local.iter().min_by_key(|name| Reverse(runs(name)))?.clone();
         let pvpanic_pci = pvpanic_pci && peers.iter().all(|peer| peer.has(PVPANIC_PCI));
-        Some(Self { machine_type, pvpanic_pci })
+        Some(Self::new(machine_type, pvpanic_pci))
     }
 
     /// Why a guest with this platform cannot migrate to `target`, if it cannot.
@@ -61,7 +72,7 @@ impl HypervisorReport {
     /// The platform of a guest that runs on this hypervisor, given the one that was `recorded`.
     pub fn guest_platform(&self, recorded: Option<&Platform>) -> Option<Platform> {
         let implied = self.implied_machine_type();
-        let implied = implied.map(|machine_type| Platform { machine_type, pvpanic_pci: true });
+        let implied = implied.map(|machine_type| Platform::new(machine_type, true));
         implied.or_else(|| recorded.cloned())
     }
 
@@ -116,7 +127,7 @@ mod tests {
     fn a_node_that_reports_no_machine_types_runs_only_its_newest() {
         let previous = qemu("9.2.1", &[], &[]);
         assert_eq!(previous.guest_platform(None).unwrap().machine_type, "pc-q35-9.2");
-        let older = Platform { machine_type: "pc-q35-7.2".to_owned(), pvpanic_pci: true };
+        let older = Platform::new("pc-q35-7.2".to_owned(), true);
         assert!(older.mismatch(&previous).is_some());
         assert_eq!(common(&[qemu("10.0.2", &NEW, &[]), previous]).machine_type, "pc-q35-9.2");
     }

@@ -15,8 +15,11 @@ fn a_managed_network_is_ready_before_the_program_starts(lab: &mut Fixture) {
     // One attempt, as the program's first action, by the server's name.
     lab.launch("web client --network inner --restart never -- timeout 20 wget -qO- http://server/");
     lab.daemon.wait_for_serial("client", "server\n", 1);
+    lab.run("network set inner --dns-server 192.0.2.53 --search-domain corp.example");
     lab.run("restart server");
     lab.wait_for_page(8080, "server");
+    let expected = "nameserver 192.0.2.53\nsearch inner.internal corp.example";
+    assert_eq!(lab.sh("server", "cat /etc/resolv.conf"), expected);
 }
 
 #[test]

@@ -58,7 +58,16 @@ impl Site {
 
     /// Creates a stopped VM on network `app`, and a namespace that takes its guest's place.
     pub fn guest(&mut self, project: &str, name: &str, node: &str, flags: &str) -> StandInGuest {
-        let place = format!("--cpus 1 --memory 32MiB --node-label host={node} --network app");
+        self.stand_in(project, name, node, &format!("--network app {flags}"))
+    }
+
+    /// As [`Self::guest`], on a network of the default project.
+    pub fn guest_on(&mut self, network: &str, name: &str, node: &str, flags: &str) -> StandInGuest {
+        self.stand_in("default", name, node, &format!("--network {network} {flags}"))
+    }
+
+    fn stand_in(&mut self, project: &str, name: &str, node: &str, flags: &str) -> StandInGuest {
+        let place = format!("--cpus 1 --memory 32MiB --node-label host={node}");
         self.run(&format!("--project {project} create {name} {place} {flags}"));
         self.lab().stand_in(project, name).unwrap()
     }

@@ -5,8 +5,8 @@ use std::net::{IpAddr, UdpSocket};
 use novacron_lab::{Netns, StandInGuest};
 use rustix::net::{AddressFamily, SocketType, ipproto};
 
-use super::fixture::{OUTSIDE, Site, received, serve, wait_for_reply};
-use crate::support::daemon::eventually;
+use super::fixture::{OUTSIDE, Site, received, serve, wait_for_reply, words};
+use crate::support::daemon::{Daemon, eventually, novacron};
 
 fn mac_of(guest: &StandInGuest) -> &str {
     guest.port["spec"]["mac"].as_str().unwrap()
@@ -58,16 +58,27 @@ fn a_guest_cannot_pose_as_a_neighbour_a_dhcp_server_or_a_router() {
 }
 
 #[test]
-fn vxlan_is_accepted_only_from_members() {
+fn vxlan_is_accepted_only_from_members_that_filter_their_guests() {
     let mut site = Site::start();
     site.run("network create app --subnet 10.10.0.0/24");
     let db = site.guest("default", "db", "b", "--ip 10.10.0.6");
+    let _worker = join_without_nft(&mut site);
+    let lab = &*site.lab();
+    eventually("node b to know the worker, and to exclude it", || {
+        let rules = lab.shell("b", "nft list ruleset").unwrap();
+        let lists_worker = |verdict: &str| {
+            rules.lines().any(|rule| rule.contains("10.89.0.5") && rule.ends_with(verdict))
+        };
+        lists_worker("drop") && !lists_worker("accept")
+    });
     let network = site.network_with_gateway();
     let id = 0x6e_0000 + network["status"]["segment"]["number"].as_u64().unwrap();
     let inbox = bind(&db.netns, 9);
     // The gateway has links with this identifier already.
     let member = if network["status"]["gateway"]["node"] == "c" { "a" } else { "c" };
-    for (machine, text) in [(OUTSIDE, "from a stranger"), (member, "end")] {
+    for (machine, text) in
+        [(OUTSIDE, "from a stranger"), ("worker", "from the worker"), (member, "end")]
+    {
         let netns = Netns::create().unwrap();
         let options = format!("id {id} dstport 4789 remote 10.89.0.2");
         let create = format!("ip link add probe netns {} type vxlan {options}", netns.name());
@@ -82,4 +93,17 @@ fn vxlan_is_accepted_only_from_members() {
         bind(&netns, 0).send_to(text.as_bytes(), (db.address, 9)).unwrap();
     }
     assert_eq!(received(&inbox), [""; 0]);
+}
+
+fn join_without_nft(site: &mut Site) -> Daemon {
+    let token = site.run("cluster token create --role worker");
+    site.lab().add("worker").unwrap();
+    let mut command = site.lab().exec("worker").unwrap();
+    command.args(["sh", "-c", "mount --bind /dev/null \"$(command -v nft)\" && exec \"$@\"", "sh"]);
+    command.arg(novacron().get_program());
+    let line = format!("--name worker --cluster-listen 10.89.0.5:7601 --join {}", token.trim());
+    let mut worker =
+        Daemon::stopped(&site.lab().data("worker"), &words(&line)).with_command(command);
+    worker.up();
+    worker
 }

@@ -1,0 +1,163 @@
+//! The path from a VM to an address.
+
+use std::net::IpAddr;
+
+use novacron_model::compute::vm::Protocol;
+use novacron_model::network::port::PortSpec;
+use novacron_model::network::{ATTACHED_INDEX, addressing};
+use novacron_model::{FloatingIp, Member, Name, Network, Node, Object, Port, Vm};
+use novacron_store::object;
+
+use super::path::{Finder, Path, contains, default_port};
+use super::traffic::ONLY_REQUESTS;
+use super::{Peer, Traffic};
+
+const DNS_PORT: u16 = 53;
+
+impl Finder<'_> {
+    pub fn outbound(&self, from: &Object<Vm>, to: IpAddr) -> Path {
+        let ports = self.ports(from.meta.uid);
+        if ports.iter().any(|port| port.addresses().contains(&to)) {
+            return Path::through(Vec::new(), "it stays inside the VM".to_owned());
+        }
+        for source in &ports {
+            let network = self.network(&source.network);
+            if let Some(path) = network.and_then(|network| self.within(source, &network, to)) {
+                return path;
+            }
+        }
+        let Some(source) = default_port(&ports) else {
+            let reason = format!(
+                "the first NIC of VM \"{}\" is on no managed or filtered network",
+                from.name()
+            );
+            return Path::through(Vec::new(), reason);
+        };
+        let routed = self.routed_networks(source);
+        if let Some(path) = routed.iter().find_map(|network| self.within(source, network, to)) {
+            return path;
+        }
+        let path = match self.network(&source.network).filter(|own| own.spec.subnet.is_some()) {
+            Some(network) => self.through_gateway(source, &network, to),
+            None => leaving(source),
+        };
+        path.after(self.egress(source, Peer::at(to)))
+    }
+
+    /// The path to an address of a network; `None` if the address is not one of its own.
+    fn within(&self, source: &PortSpec, network: &Object<Network>, to: IpAddr) -> Option<Path> {
+        let ports = self.ports_on(network.meta.uid);
+        if let Some(target) = ports.iter().find(|port| port.addresses().contains(&to)) {
+            return Some(self.internal(source, target, Peer::of(target, to.is_ipv4())));
+        }
+        if !contains(network, to) {
+            return None;
+        }
+        let name = network.name();
+        let is_router = network.spec.subnet.is_some_and(|subnet| to == subnet.nth_v4(1))
+            || network.spec.subnet6.is_some_and(|subnet| to == subnet.nth_v6(1));
+        if is_router {
+            return Some(self.router(source, network, to));
+        }
+        // Any of the guests that may use a virtual address can have it at the moment.
+        let others = ports.iter().filter(|port| port.allows(to) && port.vm_uid != source.vm_uid);
+        let paths = others.map(|target| self.internal(source, target, Peer::at(to)));
+        let all = paths.reduce(|mut all, mut next| {
+            all.crossings.extend(next.crossings.pop());
+            if next.exists { all } else { next }
+        });
+        let missing = || Path::blocked(format!("no VM on network \"{name}\" has address {to}"));
+        Some(all.unwrap_or_else(missing))
+    }
+
+    fn router(&self, source: &PortSpec, network: &Object<Network>, to: IpAddr) -> Path {
+        let reason = format!("{to} is the router of network \"{}\"", network.name());
+        match self.traffic {
+            Traffic::Port(_, DNS_PORT) if network.meta.uid == source.network_uid => {
+                Path::through(Vec::new(), reason)
+            }
+            Traffic::Icmp(_) => Path::through(vec![self.egress(source, Peer::at(to))], reason),
+            _ => Path::blocked(format!("{reason}, which has no such service for the VM")),
+        }
+    }
+
+    /// The path after the source's port.
+    fn through_gateway(&self, source: &PortSpec, network: &Object<Network>, to: IpAddr) -> Path {
+        if to.is_ipv6() && network.spec.subnet6.is_none() {
+            return Path::blocked(format!("network \"{}\" has no IPv6 subnet", network.name()));
+        }
+        if self.traffic == Traffic::Port(Protocol::Udp, addressing::VXLAN_PORT) {
+            return Path::blocked("guests may not send VXLAN out of their network".to_owned());
+        }
+        if !self.traffic.can_be_translated(to.is_ipv4()) {
+            return Path::blocked(ONLY_REQUESTS.to_owned());
+        }
+        if let Some(floating) = self.floating_ip(to) {
+            return self.through_floating_ip(&floating, &self.client(source, network, &floating));
+        }
+        let forbidden = || Path::blocked(format!("guests may not connect to {to}"));
+        let members = object::list::<Member>(self.state, None);
+        if members.iter().any(|member| advertised_address(member) == Some(to))
+            || addressing::RESERVED.iter().any(|block| block.contains(to))
+        {
+            return forbidden();
+        }
+        let has_address = |name: &&Name| {
+            let node = object::get::<Node>(self.state, None, name.as_str()).ok().flatten();
+            let report = node.and_then(|node| node.status.report);
+            report.is_some_and(|report| report.addresses.iter().any(|own| to == *own))
+        };
+        match gateway(network).filter(has_address) {
+            Some(node) => self.through_gateway_forward(node, to).unwrap_or_else(forbidden),
+            None => leaving(source),
+        }
+    }
+
+    /// Only the project's own port forwards are known to its members.
+    fn through_gateway_forward(&self, gateway: &Name, to: IpAddr) -> Option<Path> {
+        let ports = object::list::<Port>(self.state, Some(self.project));
+        let mut local =
+            ports.iter().filter(|port| port.status.binding.node.as_ref() == Some(gateway));
+        local.find_map(|port| {
+            self.through_forward(port, |address| address.is_unspecified() || address == to)
+        })
+    }
+
+    /// A guest as the target of a floating IP sees it.
+    fn client(
+        &self,
+        source: &PortSpec,
+        network: &Object<Network>,
+        floating: &Object<FloatingIp>,
+    ) -> Peer {
+        let uid = network.meta.uid.to_string();
+        let attached = object::indexed::<FloatingIp>(self.state, ATTACHED_INDEX, &uid);
+        let own = attached.iter().find(|own| own.spec.vm.as_ref() == Some(&source.vm));
+        let binding = floating.status.binding.as_ref();
+        let target = binding.and_then(|binding| self.network(&binding.network));
+        let is_same_gateway = target.is_some_and(|target| gateway(&target) == gateway(network));
+        let address = if let Some(floating) = own.or(is_same_gateway.then_some(floating)) {
+            floating.spec.address.map(IpAddr::V4)
+        } else {
+            let member = gateway(network).and_then(|node| self.member(node));
+            member.as_ref().and_then(advertised_address)
+        };
+        Peer { address, groups: Vec::new() }
+    }
+
+    pub fn member(&self, node: &Name) -> Option<Object<Member>> {
+        object::get(self.state, None, node.as_str()).ok().flatten()
+    }
+}
+
+fn leaving(source: &PortSpec) -> Path {
+    Path::through(Vec::new(), format!("it leaves network \"{}\"", source.network))
+}
+
+fn gateway(network: &Object<Network>) -> Option<&Name> {
+    network.status.gateway.as_ref()?.node.as_ref()
+}
+
+fn advertised_address(member: &Object<Member>) -> Option<IpAddr> {
+    member.spec.address.rsplit_once(':')?.0.parse().ok()
+}
