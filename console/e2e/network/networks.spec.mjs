@@ -31,7 +31,7 @@ test('a bridged network shows on how many nodes it is ready, and why not on the 
   await page.goto(`${server.base}/p/default/networks`)
   await createNetwork('lan', 'br0')
   await (await cell('lan', 'Kind')).filter({ hasText: /^bridge$/ }).waitFor()
-  await (await cell('lan', 'Bridge')).filter({ hasText: /^br0$/ }).waitFor()
+  await (await cell('lan', 'Subnet or bridge')).filter({ hasText: /^br0$/ }).waitFor()
   await (await cell('lan', 'Nodes ready')).filter({ hasText: /^2 of 2$/ }).waitFor()
   await (await cell('user', 'Nodes ready')).filter({ hasText: /^all$/ }).waitFor()
   await createNetwork('lab', 'br9')

@@ -9,7 +9,7 @@ export function NameAndSize({ form, set, errors, name, hasDisk }: PartProps & { 
     <section className="space-y-4">
       <div className="max-w-sm">
         <TextField
-          label="Name" value={name} placeholder={form.name} error={errors['meta.name']} hint="a-z, 0-9 and -; it cannot be changed later"
+          label="Name" value={name} placeholder={form.name} error={errors['meta.name']} hint="a-z, 0-9 and -"
           onChange={(event) => set({ name: event.target.value })}
         />
       </div>

@@ -29,9 +29,9 @@ function columns(edit: (floating: FloatingIp) => void): Column<FloatingIp>[] {
   return [
     nameColumn(),
     { id: 'address', title: 'Address', width: '9rem', narrow: true, sort: (ip) => ip.spec.address ?? '', cell: (ip) => <CopyText text={ip.spec.address ?? ''} /> },
-    { id: 'target', title: 'Attached to', width: '10rem', sort: targetText, cell: (ip) => targetText(ip) || <Dash /> },
-    { id: 'forwards', title: 'Forwards', width: '10rem', cell: (ip) => ip.spec.forwards.map(forwardText).join(', ') || <Dash /> },
-    { id: 'network', title: 'Network', width: '7rem', cell: (ip) => ip.status.binding?.network ?? <Dash /> },
+    { id: 'target', title: 'Attached to', width: '13rem', sort: targetText, cell: (ip) => <span title={ip.status.reason ?? undefined}>{targetText(ip) || <Dash />}</span> },
+    { id: 'forwards', title: 'Forwards', width: '8rem', cell: (ip) => ip.spec.forwards.map(forwardText).join(', ') || <Dash /> },
+    { id: 'network', title: 'Network', width: '6rem', cell: (ip) => ip.status.binding?.network ?? <Dash /> },
     { id: 'pool', title: 'Pool', width: '6rem', sort: (ip) => ip.spec.pool ?? '', cell: (ip) => ip.spec.pool },
     ageColumn(),
     {

@@ -61,17 +61,20 @@ function NodesReady({ network }: { network: Network }) {
   )
 }
 
+function subnetOrBridge({ spec }: Network): string {
+  return spec.vlan ? `${spec.bridge}, VLAN ${spec.vlan}` : (spec.bridge ?? spec.subnet ?? '')
+}
+
 function columns(vms: Vm[], edit: (network: Network) => void): Column<Network>[] {
   return [
     nameColumn(),
     { id: 'state', title: 'State', width: '7.5rem', narrow: true, cell: (network) => <StateMark state={network.status.state} title={network.status.reason} /> },
     { id: 'kind', title: 'Kind', width: '6rem', sort: (network) => network.spec.kind, cell: (network) => network.spec.kind },
-    { id: 'subnet', title: 'Subnet', width: '9rem', sort: (network) => network.spec.subnet ?? '', cell: (network) => network.spec.subnet ?? <Dash /> },
+    { id: 'subnet', title: 'Subnet or bridge', width: '10rem', sort: subnetOrBridge, cell: (network) => subnetOrBridge(network) || <Dash /> },
     { id: 'router', title: 'Router', width: '6rem', sort: (network) => network.spec.router ?? '', cell: (network) => network.spec.router ?? <Dash /> },
-    { id: 'bridge', title: 'Bridge', width: '8rem', sort: (network) => network.spec.bridge ?? '', cell: ({ spec }) => (spec.vlan ? `${spec.bridge}, VLAN ${spec.vlan}` : (spec.bridge ?? <Dash />)) },
-    { id: 'ready', title: 'Nodes ready', width: '10rem', sort: (network) => network.status.state, cell: (network) => <NodesReady network={network} /> },
+    { id: 'ready', title: 'Nodes ready', width: '8rem', sort: (network) => network.status.state, cell: (network) => <NodesReady network={network} /> },
     { id: 'nics', title: 'NICs', width: '5rem', right: true, narrow: true, sort: (network) => nicsOn(network, vms), cell: (network) => nicsOn(network, vms) },
-    ageColumn(),
+    { ...ageColumn<Network>(), choice: 'hidden' },
     {
       id: 'actions', title: '', width: '7rem', narrow: true, right: true,
       cell: (network) => network.meta.name !== DEFAULT_NAME && (
