@@ -5,6 +5,7 @@
 
 mod functions;
 mod layers;
+mod modules;
 mod sources;
 mod words;
 
@@ -17,6 +18,7 @@ pub fn run() -> Result<()> {
     let sources = sources::read(&root)?;
     let mut violations = layers::violations(&root)?;
     violations.extend(sources::violations(&sources));
+    violations.extend(modules::violations(&sources));
     violations.extend(functions::violations(&sources));
     violations.extend(words::violations(&sources));
     if violations.is_empty() {

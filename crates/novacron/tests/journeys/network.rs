@@ -14,4 +14,5 @@ pub mod routing;
 mod settings;
 mod spoofing;
 pub mod two_tier;
+mod virtual_addresses;
 pub mod vlan;
