@@ -194,7 +194,7 @@ check_lost_volume() {
     step "kubernetes: nor when the Secrets are lost too, and one voter without a quorum is running"
     quietly kubectl delete secrets --all
     quietly kubectl apply --kustomize deploy/kubernetes
-    eventually logged novacron-1 'waiting for a leader'
+    eventually logged novacron-1 'has no quorum'
     start_empty_founder 50
 
     step "kubernetes: it joins again once its old member is removed"
