@@ -6,7 +6,7 @@ use novacron_model::monitoring::anomaly::{DetectedAnomaly, Detection, DetectionR
 use novacron_model::monitoring::forecast::SuppliedSeries;
 use novacron_model::{Error, Result, Time};
 
-const VALUES_MAX: usize = 100_000;
+const VALUES_MAX: usize = SuppliedSeries::VALUES_MAX;
 /// The start of the year 9000, which keeps the times of a forecast valid in RFC 3339.
 const SECONDS_MAX: f64 = 221_845_392_000.0;
 

@@ -3,6 +3,5 @@
 mod flags;
 pub mod group;
 mod rules;
-pub mod series;
 mod simulate;
 pub mod template;

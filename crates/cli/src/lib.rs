@@ -36,6 +36,7 @@ mod output;
 mod prompt;
 mod reference;
 mod resource_kind;
+mod series;
 mod session;
 mod signals;
 mod storage;

@@ -4,17 +4,17 @@ use std::path::PathBuf;
 
 use clap::Args;
 use novacron_model::autoscaling::policy::MEMBERS_MAX;
-use novacron_model::autoscaling::simulation::{ScalingOutcome, ScalingSimulation};
+use novacron_model::autoscaling::simulation::{ScalingOutcome, ScalingSimulation, VALUES_MAX};
 use novacron_model::{Seconds, Time};
 use serde_json::{Value, json};
 
 use super::flags::{PolicyFlags, given};
 use super::group::GROUP;
-use super::{rules, series};
+use super::rules;
 use crate::args::{put, typed};
 use crate::client::{ApiRequest, segment};
 use crate::failure::{Failure, Result};
-use crate::input;
+use crate::series::{ReadOptions, Usage, file};
 use crate::session::Session;
 use crate::table::{self, Column, text};
 
@@ -23,18 +23,14 @@ pub struct SimulateArgs {
     /// Start from this group's policy and measured start-up time
     #[arg(value_name = "SCALING-GROUP")]
     name: Option<String>,
-    /// The load of the whole group, in the metric's unit: CSV, or the JSON of a range query
+    /// The load of the whole group, in the metric's unit: CSV or JSON
     #[arg(long, value_name = "FILE")]
     series: PathBuf,
-    /// Name or number of the column with the load [default: the first that is not the time]
-    #[arg(long, value_name = "COLUMN")]
-    column: Option<String>,
+    #[command(flatten)]
+    reading: ReadOptions,
     /// Multiply the load by this factor
     #[arg(long, value_name = "FACTOR", default_value = "1", value_parser = rules::number)]
     scale: f64,
-    /// Time between values [default: from the file's times, or 1m]
-    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
-    resolution: Option<Seconds>,
     /// Time until a new member serves [default: the group's, or 5m]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     startup: Option<Seconds>,
@@ -46,10 +42,8 @@ pub struct SimulateArgs {
 }
 
 pub async fn run(session: &Session, args: &SimulateArgs) -> Result<()> {
-    let file = input::display_name(&args.series);
-    let series =
-        series::parse(&input::read_text(&args.series)?, args.column.as_deref(), args.resolution)
-            .map_err(|problem| Failure::usage(format!("{file}: {problem}")))?;
+    let usage = Usage { steps_max: VALUES_MAX, holds_values: true };
+    let series = file::read(&args.series, &args.reading, usage)?;
     let (mut policy, mut startup) = (json!({"max": MEMBERS_MAX}), args.startup);
     if let Some(name) = &args.name {
         let group = session.get(&GROUP, name).await?;
@@ -66,9 +60,8 @@ pub async fn run(session: &Session, args: &SimulateArgs) -> Result<()> {
         return Err(Failure::usage("there is no policy to simulate")
             .hint("name a scaling group, or add a rule such as --target cpu=60%"));
     }
-    // Five significant digits keep a long series within the size limit of a request.
-    let shorten = |value: f64| format!("{:.4e}", value * args.scale).parse::<f64>().ok();
-    let values: Vec<_> = series.values.iter().map(|value| value.and_then(shorten)).collect();
+    let scale = |value: &Option<f64>| value.map(|value| value * args.scale);
+    let values = file::encode(&series.values.iter().map(scale).collect::<Vec<_>>())?;
     let mut body = json!({"policy": policy, "values": values, "step": series.step});
     put(&mut body, "start", series.start.map(|start| start.to_string()));
     put(&mut body, "startup", startup.map(|startup| startup.0));

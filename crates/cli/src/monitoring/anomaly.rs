@@ -3,21 +3,20 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use novacron_model::Seconds;
 use novacron_model::monitoring::anomaly::{Anomaly, AnomalyList, DetectedAnomaly, Detection};
-use novacron_model::monitoring::forecast::Unit;
+use novacron_model::monitoring::forecast::{SuppliedSeries, Unit};
 use serde_json::{Value, json};
 
-use crate::args::{put, typed};
-use crate::autoscaling::series;
+use crate::args::put;
 use crate::client::ApiRequest;
 use crate::client::path::query;
 use crate::decode::decode;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::globals::{Globals, PROJECT_ENV, variable};
+use crate::output;
+use crate::series::{ReadOptions, Usage, file, format_time};
 use crate::session::{Session, now};
 use crate::table::{self, Column, duration, one_line, seconds};
-use crate::{input, output};
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum AnomalyCommand {
@@ -39,34 +38,25 @@ pub enum AnomalyCommand {
 
 #[derive(Debug, Clone, Args)]
 pub struct SeriesFile {
-    /// CSV with a time and a value per line, or the JSON of a range query; - reads stdin
+    /// CSV or JSON with times and values; - reads stdin
     #[arg(value_name = "FILE")]
     path: PathBuf,
-    /// Name or number of the column with the values [default: the first after the time]
-    #[arg(long)]
-    column: Option<String>,
-    /// Average the samples into steps of this length [default: the file's own, or 1m]
-    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
-    resolution: Option<Seconds>,
+    #[command(flatten)]
+    reading: ReadOptions,
 }
 
 impl SeriesFile {
     /// The series as the API takes it.
     pub fn read(&self) -> Result<Value> {
-        let text = input::read_text(&self.path)?;
-        let series =
-            series::parse(&text, self.column.as_deref(), self.resolution).map_err(|problem| {
-                Failure::usage(format!(
-                    "cannot read {}: {problem}",
-                    input::display_name(&self.path)
-                ))
-            })?;
-        Ok(json!({"values": series.values, "start": series.start, "step": series.step}))
+        let usage = Usage { steps_max: SuppliedSeries::VALUES_MAX, holds_values: false };
+        let series = file::read(&self.path, &self.reading, usage)?;
+        let values = file::encode(&series.values)?;
+        Ok(json!({"values": values, "start": series.start, "step": series.step}))
     }
 }
 
 const DETECTED: &[Column<DetectedAnomaly>] = &[
-    Column::new("Time", |it| seconds(it.time)),
+    Column::new("Time", |anomaly| format_time(anomaly.time)),
     Column::number("Value", |it| Unit::Number.format(it.value)),
     Column::new("Expected", |it| {
         format!("{} to {}", Unit::Number.format(it.lower), Unit::Number.format(it.upper))

@@ -12,8 +12,9 @@ use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::globals::{Globals, PROJECT_ENV, variable};
 use crate::output;
+use crate::series::format_time;
 use crate::session::{Session, now};
-use crate::table::{self, Column, NONE, duration, one_line, seconds};
+use crate::table::{self, Column, NONE, duration, one_line};
 
 /// The table shows this many points; JSON has all.
 const ROWS: usize = 24;
@@ -172,7 +173,7 @@ fn format_forecast(forecast: &Forecast) -> String {
         let [value, lower, upper] =
             [point.value, point.lower, point.upper].map(|it| unit.format(it));
         let actual = point.actual.map(|it| unit.format(it)).unwrap_or_default();
-        lines.push(row(&seconds(point.time), [&value, &lower, &upper, &actual]));
+        lines.push(row(&format_time(point.time), [&value, &lower, &upper, &actual]));
     }
     lines.join("\n")
 }

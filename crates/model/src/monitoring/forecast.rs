@@ -58,6 +58,10 @@ pub struct SuppliedSeries {
     pub step: Option<Seconds>,
 }
 
+impl SuppliedSeries {
+    pub const VALUES_MAX: usize = 100_000;
+}
+
 /// The series to forecast: exactly one of `vm`, `node`, `query` and `series`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ForecastRequest {
