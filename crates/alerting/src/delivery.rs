@@ -20,6 +20,8 @@ use crate::{Alerting, email, http, now};
 const TICK: Duration = Duration::from_secs(1);
 /// The delay before a retry starts at one tick and doubles up to this.
 const BACKOFF_MAX: Duration = Duration::from_mins(1);
+/// A receiver can ask for a longer delay, up to this. Resolved alerts are kept for an hour.
+const RETRY_AFTER_MAX: Duration = Duration::from_mins(30);
 /// Notifications per route and tick.
 const BURST: usize = 10;
 
@@ -30,6 +32,19 @@ struct Backoff {
     generation: u64,
     since: Instant,
     delay: Duration,
+}
+
+#[derive(Debug)]
+pub(crate) struct SendError {
+    pub message: String,
+    /// How long the receiver has asked to be left alone.
+    pub retry_after: Option<Duration>,
+}
+
+impl From<Error> for SendError {
+    fn from(error: Error) -> Self {
+        Self { message: error.message, retry_after: None }
+    }
 }
 
 /// Where and how one notification is sent.
@@ -87,14 +102,19 @@ async fn attempt(
         return (route.meta.uid, None);
     };
     if backoff.is_none() {
-        tracing::warn!(route = route.name(), %error, "cannot send a notification; retrying");
+        tracing::warn!(
+            route = route.name(),
+            error = error.message,
+            "cannot send a notification; retrying"
+        );
     }
     let delay = backoff.map_or(TICK, |backoff| BACKOFF_MAX.min(backoff.delay * 2));
+    let delay = delay.max(error.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX));
     let next = Backoff { generation: route.meta.generation, since: Instant::now(), delay };
     (route.meta.uid, Some(next))
 }
 
-async fn send_due(alerting: &Alerting, route: &Object<AlertRoute>) -> Result<()> {
+async fn send_due(alerting: &Alerting, route: &Object<AlertRoute>) -> Result<(), SendError> {
     let due = notify::due(&alerting.store.snapshot(), route, now())?;
     let mut result = Ok(());
     for notification in due.iter().take(BURST) {
@@ -112,11 +132,13 @@ async fn send_due(alerting: &Alerting, route: &Object<AlertRoute>) -> Result<()>
             }
         });
         recorded.await?;
-        // A receiver that rejects one group may accept the others; one that hangs is left alone.
-        if let Some(error) = error {
-            result = Err(Error::unavailable(error));
+        let retry_after =
+            sent.as_ref().ok().and_then(|outcome| outcome.as_ref().err()?.retry_after);
+        if let Some(message) = error {
+            result = Err(SendError { message, retry_after });
         }
-        if sent.is_err() {
+        // A receiver that rejects one group may accept the others, unless it hangs or is busy.
+        if sent.is_err() || retry_after.is_some() {
             break;
         }
     }
@@ -127,7 +149,7 @@ pub(crate) async fn send(
     alerting: &Alerting,
     route: &Object<AlertRoute>,
     notification: &Notification,
-) -> Result<()> {
+) -> Result<(), SendError> {
     let url = Url::parse(&alerting.keys.open(&route.spec.url)?);
     let url = url.map_err(|error| Error::invalid("spec.url", format!("invalid URL: {error}")))?;
     let password = route.spec.password.as_ref().map(|it| alerting.keys.open(it)).transpose()?;
@@ -138,7 +160,7 @@ pub(crate) async fn send(
     let console_url = alerting.console_url.as_deref();
     let target = Target { route, url, password, addresses, console_url };
     match route.spec.receiver {
-        AlertReceiver::Email => Box::pin(email::send(&target, notification)).await,
+        AlertReceiver::Email => Ok(Box::pin(email::send(&target, notification)).await?),
         _ => Box::pin(http::send(&target, notification)).await,
     }
 }

@@ -1,19 +1,24 @@
 //! Sends a notification to a webhook, Slack or Alertmanager.
 
 use std::net::SocketAddr;
+use std::time::{Duration, SystemTime};
 
 use novacron_control::monitoring::notify::Notification;
 use novacron_model::monitoring::alert_route::AlertReceiver;
 use novacron_model::{Error, Result};
 use reqwest::Client;
+use reqwest::header::RETRY_AFTER;
 use reqwest::redirect::Policy;
 
-use crate::delivery::{Target, host};
+use crate::delivery::{SendError, Target, host};
 use crate::{message, now};
 
 const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
 
-pub(crate) async fn send(target: &Target<'_>, notification: &Notification) -> Result<()> {
+pub(crate) async fn send(
+    target: &Target<'_>,
+    notification: &Notification,
+) -> Result<(), SendError> {
     let (spec, mut url) = (&target.route.spec, target.url.clone());
     let body = match spec.receiver {
         AlertReceiver::Slack => message::slack(target, notification),
@@ -32,12 +37,24 @@ pub(crate) async fn send(target: &Target<'_>, notification: &Notification) -> Re
         (None, None) => request,
     };
     // The response's body is never read, so a route cannot be used to fetch data.
-    let status = request.send().await.map_err(failed)?.status();
+    let response = request.send().await.map_err(failed)?;
+    let status = response.status();
     if status.is_success() {
         return Ok(());
     }
     let note = if status.is_redirection() { "; redirects are not followed" } else { "" };
-    Err(Error::unavailable(format!("the receiver returned {status}{note}")))
+    let header = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+    Err(SendError {
+        message: format!("the receiver returned {status}{note}"),
+        retry_after: header.and_then(parse_retry_after),
+    })
+}
+
+/// The header has seconds or a date.
+fn parse_retry_after(text: &str) -> Option<Duration> {
+    let until_date =
+        || httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok();
+    text.parse().ok().map(Duration::from_secs).or_else(until_date)
 }
 
 async fn client(target: &Target<'_>) -> Result<Client> {

@@ -74,6 +74,21 @@ async fn a_hanging_receiver_is_retried_and_blocks_no_other() {
 }
 
 #[tokio::test]
+async fn a_busy_receiver_gets_no_group_before_the_time_that_it_names() {
+    let fixture = with_rule(&["a", "b"]);
+    let mut chat = Receiver::http(vec![Reply::RetryAfter(3)]).await;
+    let mut spec = route(&chat.url);
+    spec["group_by"] = json!(["vm"]);
+    fixture.create::<AlertRoute>("chat", &spec);
+    let started = std::time::Instant::now();
+    let _leader = fixture.lead();
+    chat.text().await;
+    let first = states(&chat.json().await);
+    assert!(started.elapsed().as_secs() >= 3, "{:?}", started.elapsed());
+    assert_ne!(states(&chat.json().await), first);
+}
+
+#[tokio::test]
 async fn a_silenced_alert_is_sent_only_after_the_silence() {
     let (fixture, mut hook) = (with_rule(&["batch-7", "db"]), Receiver::http(vec![]).await);
     let ends = crate::now().plus(Seconds(3600));

@@ -10,7 +10,7 @@ use crate::monitoring::built_in::{BuiltIn, Check};
 
 pub(crate) const STUCK: BuiltIn = BuiltIn {
     name: "scaling-group-stuck",
-    description: "A scaling group cannot add a member, or its rollout has halted.",
+    description: "A scaling group cannot add a member or read its metric, or its rollout has halted.",
     severity: Severity::Warning,
     pending: Seconds(300),
     check: Check::State(stuck),
@@ -21,9 +21,12 @@ fn stuck(state: &Snapshot, _: Time) -> Vec<Finding> {
 }
 
 fn finding(group: &Object<ScalingGroup>) -> Option<Finding> {
+    let warning = group.status.autoscaler.as_ref().and_then(|status| status.warning.as_deref());
     let condition = match group.status.state {
         ScalingGroupState::Blocked => "is blocked",
         ScalingGroupState::Halted => "has halted",
+        ScalingGroupState::Deleting => return None,
+        _ if warning.is_some() => "cannot follow its load",
         _ => return None,
     };
     let (name, reason) = (group.name(), group.status.reason.as_deref().unwrap_or_default());

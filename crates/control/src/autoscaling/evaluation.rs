@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use novacron_model::autoscaling::group::AutoscalerStatus;
-use novacron_model::autoscaling::policy::{ScalingDecision, ScalingInput, ScalingPolicy};
+use novacron_model::autoscaling::policy::{
+    ScalingDecision, ScalingInput, ScalingMetric, ScalingPolicy,
+};
 use novacron_model::{Level, Object, Result, ScalingGroup, Time, key};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
@@ -65,7 +67,7 @@ impl Evaluator {
             predicted: predicted_size(policy, predictions),
         };
         let outcome = decide(policy, &situation, readings, &mut self.stabilizer);
-        let mut status = updated(&before, &situation, &outcome);
+        let mut status = updated(policy, &before, &situation, &outcome);
         let mut reasons = Vec::new();
         if status.desired != before.desired {
             reasons.push(reason(policy, &situation, &outcome, readings));
@@ -112,6 +114,7 @@ pub(super) fn predicted_size(policy: &ScalingPolicy, predictions: &Predictions) 
 }
 
 fn updated(
+    policy: &ScalingPolicy,
     before: &AutoscalerStatus,
     situation: &Situation,
     outcome: &Recommendation,
@@ -123,7 +126,12 @@ fn updated(
         status.scaled_in = Some(situation.now);
     }
     // It is normal that members that have just started have no metrics.
-    let is_expected = (situation.settling || situation.serving == 0) && before.warning.is_none();
+    let is_starting = situation.settling || situation.serving == 0;
+    // Without a schedule, only its query can make an empty group grow.
+    let is_stranded = outcome.desired == 0
+        && outcome.missing == Some(ScalingMetric::Query)
+        && policy.schedules.is_empty();
+    let is_expected = is_starting && !is_stranded && before.warning.is_none();
     status.warning = outcome.missing.filter(|_| !is_expected).map(|metric| {
         format!(
             "the metric {} is missing or incomplete; the group does not shrink",

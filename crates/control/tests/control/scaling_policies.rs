@@ -3,6 +3,7 @@
 use novacron_control::autoscaling::evaluation::{Evaluator, Predictions};
 use novacron_control::autoscaling::replay::simulate;
 use novacron_control::autoscaling::signals::{self, Readings};
+use novacron_control::monitoring::built_in::{self, Check};
 use novacron_model::autoscaling::simulation::ScalingSimulation;
 use novacron_model::monitoring::query::{Point, QueryResult, Series};
 use novacron_model::{Bytes, Result, ScalingGroup, Vm};
@@ -90,6 +91,28 @@ fn missing_and_non_finite_metrics_never_cause_a_scale_in() {
     assert_eq!(group.run(15, |position, _| (position > 0).then_some(100.0)), 8, "it still grows");
     assert_eq!(group.run(900, |_, _| Some(1.0)), 2);
     assert_eq!(status(&group.world).reason, None);
+}
+
+#[test]
+fn a_group_whose_query_returns_nothing_raises_an_alert() {
+    let rule = built_in::ALL.iter().find(|rule| rule.name == "scaling-group-stuck").unwrap();
+    let Check::State(check) = rule.check else { panic!("it needs no metrics") };
+    let targets = json!([{"metric": "query", "query": "sum(queue_lenght)", "value": 50}]);
+    for min in [2, 0] {
+        let mut group = tracking(&json!({"min": min, "size": min, "targets": targets}));
+        let findings = |world: &World| check(&world.snapshot(), world.now);
+        assert!(findings(&group.world).is_empty());
+        group.run(300, |_, _| None);
+        let summary = &findings(&group.world)[0].summary;
+        assert!(
+            summary.contains("cannot follow its load: the metric query is missing"),
+            "{summary}"
+        );
+        if min > 0 {
+            group.run_at(15, 60.0);
+            assert!(findings(&group.world).is_empty());
+        }
+    }
 }
 
 #[test]
