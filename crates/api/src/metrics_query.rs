@@ -28,6 +28,7 @@ pub struct QueryParams<'a> {
     pub end: Option<&'a str>,
     pub step: Option<&'a str>,
     pub timeout: Option<&'a str>,
+    pub lookback_delta: Option<&'a str>,
 }
 
 /// Runs a range query if `start` is given, and an instant query otherwise.
@@ -107,6 +108,9 @@ fn parse(params: &QueryParams<'_>, now: Time) -> ApiResult<Query> {
         Query::instant(expression, time("time", params.time)?)
     };
     query.timeout = params.timeout.map(|text| parse_duration("timeout", text)).transpose()?;
+    // As in Prometheus, zero selects the default.
+    let lookback = params.lookback_delta.filter(|text| !["0", "0s"].contains(text));
+    query.lookback = lookback.map(|text| parse_duration("lookback_delta", text)).transpose()?;
     Ok(query)
 }
 

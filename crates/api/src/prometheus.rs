@@ -2,6 +2,7 @@
 //!
 //! Like Prometheus, it takes parameters from the URL or a form body and ignores unknown ones.
 
+mod alerts;
 mod response;
 
 use std::collections::BTreeSet;
@@ -45,7 +46,8 @@ pub fn routes() -> Router<Arc<Api>> {
         .route("/api/v1/label/{name}/values", get(label_values))
         .route("/api/v1/metadata", get(async |form: Form| metadata(&form)))
         .route("/api/v1/query_exemplars", get(async || exemplars()).post(async || exemplars()))
-        .route("/api/v1/rules", get(async || rules()))
+        .route("/api/v1/rules", get(async |form: Form| alerts::rules(&form)))
+        .route("/api/v1/alerts", get(async |form: Form| alerts::alerts(&form)))
         .route("/api/v1/status/buildinfo", get(async || build_info()))
 }
 
@@ -84,11 +86,17 @@ impl Form {
         self.text(name).ok_or_else(|| bad(name, "missing"))
     }
 
+    /// Whether a repeatable parameter has this value, or is absent.
+    fn selects(&self, name: &str, value: &str) -> bool {
+        self.text(name).is_none() || self.pairs.iter().any(|pair| pair.0 == name && pair.1 == value)
+    }
+
     fn query_params(&self) -> QueryParams<'_> {
         QueryParams {
             query: self.text("query"),
             project: self.text("project"),
             timeout: self.text("timeout"),
+            lookback_delta: self.text("lookback_delta"),
             ..QueryParams::default()
         }
     }
@@ -191,11 +199,6 @@ fn metadata(form: &Form) -> Response {
 /// No series has exemplars.
 fn exemplars() -> Response {
     success(&json!([]), &[])
-}
-
-/// Grafana asks for recording rules whenever it opens the data source, and there are none.
-fn rules() -> Response {
-    success(&json!({ "groups": [] }), &[])
 }
 
 fn build_info() -> Response {

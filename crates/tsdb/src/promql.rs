@@ -12,6 +12,7 @@ mod functions;
 mod grid;
 mod histogram;
 mod range_functions;
+mod re2;
 mod restrict;
 mod selector;
 pub(crate) mod statistics;
@@ -99,6 +100,11 @@ impl Plan {
         let mut selections = Vec::new();
         selector::collect(&expression, grid, &mut selections)?;
         Ok(Self { expression, grid, is_range, selections })
+    }
+
+    /// Sets how far back an instant selector looks for a sample, in milliseconds.
+    pub fn with_lookback(self, lookback: i64) -> Result<Self> {
+        Self::new(self.expression, self.grid.with_lookback(lookback)?, self.is_range)
     }
 
     pub fn selections(&self) -> &[Selection] {

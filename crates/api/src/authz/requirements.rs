@@ -113,6 +113,7 @@ const EXTRA_CHECKS: &[ExtraCheck] = &[
     ("GET /api/v1/label/{name}/values", "-", Authenticated, ""),
     ("GET /api/v1/metadata", "-", Authenticated, ""),
     ("GET /api/v1/rules", "-", Authenticated, ""),
+    ("GET /api/v1/alerts", "-", Authenticated, ""),
     ("GET /api/v1/status/buildinfo", "-", Authenticated, ""),
     ("GET /v1/watch", "-", Authenticated, ""),
     ("GET /v1/system", "system", Authenticated, ""),

@@ -43,6 +43,7 @@ fn query() -> Field {
                 end: end.as_deref(),
                 step: step.as_deref(),
                 timeout: None,
+                lookback_delta: None,
             };
             value(metrics_query::run(api(&ctx)?, caller, &params).await)
         })

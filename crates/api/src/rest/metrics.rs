@@ -42,6 +42,7 @@ pub async fn query(call: RequestContext) -> ApiResult<Response> {
         end: given.text("end"),
         step: given.text("step"),
         timeout: given.text("timeout"),
+        lookback_delta: None,
     };
     Ok(Json(metrics_query::run(&call.api, &call.caller, &params).await?).into_response())
 }

@@ -107,12 +107,22 @@ pub struct Query {
     pub projects: Projects,
     /// Shortens the server's time limit.
     pub timeout: Option<Duration>,
+    /// How far back an instant selector looks for a sample, if not five minutes.
+    pub lookback: Option<Duration>,
 }
 
 impl Query {
     pub fn instant(expression: impl Into<String>, time: Time) -> Self {
         let (expression, projects) = (expression.into(), Projects::All);
-        Self { expression, start: time, end: time, step: None, projects, timeout: None }
+        Self {
+            expression,
+            start: time,
+            end: time,
+            step: None,
+            projects,
+            timeout: None,
+            lookback: None,
+        }
     }
 
     pub fn range(expression: impl Into<String>, start: Time, end: Time, step: Duration) -> Self {

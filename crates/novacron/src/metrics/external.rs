@@ -81,6 +81,8 @@ impl ExternalServer {
             ("query", restrict(&query.expression, scope)?),
             ("timeout", format!("{}ms", remaining.as_millis().max(1))),
         ];
+        let lookback = query.lookback.map(|lookback| lookback.as_secs_f64().to_string());
+        form.extend(lookback.map(|seconds| ("lookback_delta", seconds)));
         let endpoint = if let Some(step) = query.step {
             let (start, end) = (query.start.to_string(), query.end.to_string());
             form.extend([("start", start), ("end", end), ("step", step.as_secs_f64().to_string())]);

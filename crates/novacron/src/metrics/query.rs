@@ -242,9 +242,15 @@ impl MetricsQuery for ClusterQuery {
 }
 
 fn plan(query: &Query) -> novacron_tsdb::Result<Plan> {
-    let Some(step) = query.step else { return Plan::instant(&query.expression, query.end.0) };
-    let step = i64::try_from(step.as_millis()).unwrap_or(i64::MAX);
-    Plan::range(&query.expression, query.start.0, query.end.0, step)
+    let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+    let plan = match query.step {
+        Some(step) => Plan::range(&query.expression, query.start.0, query.end.0, millis(step))?,
+        None => Plan::instant(&query.expression, query.end.0)?,
+    };
+    match query.lookback {
+        Some(lookback) => plan.with_lookback(millis(lookback)),
+        None => Ok(plan),
+    }
 }
 
 fn project_matcher<'a>(names: impl IntoIterator<Item = &'a String>) -> Matcher {

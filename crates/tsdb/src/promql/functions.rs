@@ -8,7 +8,7 @@ use promql_parser::parser::{Call, Expr, MatrixSelector};
 use super::evaluator::Evaluator;
 use super::grid::{ABSENT, Column, DUPLICATE, Grid, is_present, merge_equal_labels};
 use super::syntax::{string_literal, without_parentheses};
-use super::{calendar, statistics};
+use super::{calendar, re2, statistics};
 use crate::selection::anchored_regex;
 use crate::{Error, Labels, NAME, Result, cast};
 
@@ -172,7 +172,7 @@ impl Evaluator<'_> {
 
     fn label_replace(&self, input: &Expr, strings: &[&str], grid: Grid) -> Result<Vec<Column>> {
         let (target, replacement, source) = (strings[0], strings[1], strings[2]);
-        let regex = anchored_regex(strings[3])?;
+        let regex = anchored_regex(&re2::translate(strings[3]))?;
         self.relabel(input, target, grid, |labels| {
             let mut value = String::new();
             regex.captures(labels.get(source))?.expand(replacement, &mut value);

@@ -11,6 +11,7 @@ use crate::{Error, Labels, Result, STALE, is_stale};
 const MILLIS_MAX: i64 = 10_000 * 365 * crate::store::DAY;
 /// The step of a subquery that names none.
 const DEFAULT_SUBQUERY_STEP: i64 = 60_000;
+const DEFAULT_LOOKBACK: i64 = 300_000;
 
 /// In a column, the value at a step at which the series has no sample.
 pub const ABSENT: f64 = STALE;
@@ -28,6 +29,8 @@ pub struct Grid {
     pub steps: usize,
     /// The start and end of the whole query, also within a subquery.
     pub query: (i64, i64),
+    /// How far back an instant selector looks for a sample.
+    pub lookback: i64,
 }
 
 impl Grid {
@@ -36,7 +39,14 @@ impl Grid {
             return Err(Error::Invalid("the start, end or step is out of range".to_owned()));
         }
         let steps = usize::try_from((end - start) / step + 1).unwrap_or(usize::MAX);
-        Ok(Self { start, step, steps, query: (start, end) })
+        Ok(Self { start, step, steps, query: (start, end), lookback: DEFAULT_LOOKBACK })
+    }
+
+    pub fn with_lookback(self, lookback: i64) -> Result<Self> {
+        if !(1..=MILLIS_MAX).contains(&lookback) {
+            return Err(Error::Invalid("the lookback is out of range".to_owned()));
+        }
+        Ok(Self { lookback, ..self })
     }
 
     pub fn last(self) -> i64 {

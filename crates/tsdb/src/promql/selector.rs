@@ -12,13 +12,12 @@ use crate::{
     Aggregate, Condition, Error, Labels, Matcher, NAME, Result, Sample, Selected, Selection,
 };
 
-/// How far back an instant selector looks for a sample.
-const LOOKBACK: i64 = 300_000;
-
 /// Adds the distinct selections of an expression to `out`.
 pub fn collect(expression: &Expr, grid: Grid, out: &mut Vec<Selection>) -> Result<()> {
     let selection = match expression {
-        Expr::VectorSelector(selector) => selection(selector, LOOKBACK, Aggregate::Mean, grid)?,
+        Expr::VectorSelector(selector) => {
+            selection(selector, grid.lookback, Aggregate::Mean, grid)?
+        }
         Expr::MatrixSelector(matrix) => of_matrix(matrix, Aggregate::Mean, grid)?,
         Expr::Subquery(subquery) => {
             return collect(&subquery.expr, grid.of_subquery(subquery)?, out);
@@ -139,7 +138,8 @@ impl<'a> Evaluator<'a> {
         grid: Grid,
         read: impl Fn(Sample) -> f64,
     ) -> Result<Vec<Column>> {
-        let selected = self.data_for(&selection(selector, LOOKBACK, Aggregate::Mean, grid)?)?;
+        let selected =
+            self.data_for(&selection(selector, grid.lookback, Aggregate::Mean, grid)?)?;
         let shift = Shift::new(selector.at.as_ref(), selector.offset.as_ref(), grid)?;
         let (mut columns, mut samples) = (Vec::new(), Vec::new());
         for (labels, series) in &selected.series {
@@ -154,7 +154,7 @@ impl<'a> Evaluator<'a> {
                 }
                 if let Some(latest) = samples[..next].last()
                     && is_present(latest.value)
-                    && time - LOOKBACK - selected.resolution_at(latest.time) < latest.time
+                    && time - grid.lookback - selected.resolution_at(latest.time) < latest.time
                 {
                     *value = read(*latest);
                 }

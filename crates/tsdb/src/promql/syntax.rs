@@ -2,9 +2,10 @@
 
 use promql_parser::parser::value::ValueType as ParsedType;
 use promql_parser::parser::{self, Expr};
+use promql_parser::util::{escape_string, unquote_string};
 
 use super::grid::Grid;
-use super::{ValueType, aggregate, functions, range_functions, selector};
+use super::{ValueType, aggregate, functions, range_functions, re2, selector};
 use crate::{Error, Matcher, Result};
 
 const LENGTH_MAX: usize = 16 << 10;
@@ -30,6 +31,7 @@ pub fn parse_selector(text: &str) -> Result<Vec<Matcher>> {
 pub fn parse(query: &str) -> Result<Expr> {
     let query = &quote_raw_strings(query);
     check_size(query)?;
+    let query = &translate_patterns(query);
     // The parser panics on some numbers that are too large for a duration.
     let parsed = std::panic::catch_unwind(|| parser::parse(query));
     let parsed = parsed.unwrap_or_else(|_| Err("a number is out of range".to_owned()));
@@ -125,13 +127,28 @@ fn without_strings_and_comments(query: &str) -> String {
 
 /// The parser reads escape sequences in raw strings, so they become ordinary strings first.
 fn quote_raw_strings(query: &str) -> String {
-    let quote = |piece: &str| match piece.strip_prefix('`').and_then(|it| it.strip_suffix('`')) {
-        Some(raw) => {
-            format!("\"{}\"", raw.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
-        }
-        None => piece.to_owned(),
+    let requote = |piece: &str| {
+        let raw = piece.strip_prefix('`').and_then(|rest| rest.strip_suffix('`'));
+        raw.map_or_else(|| piece.to_owned(), quote)
     };
-    pieces(query).map(quote).collect()
+    pieces(query).map(requote).collect()
+}
+
+fn quote(text: &str) -> String {
+    format!("\"{}\"", escape_string(text))
+}
+
+/// The parser compiles the patterns of matchers, so they are translated in the text.
+fn translate_patterns(query: &str) -> String {
+    let mut follows_operator = false;
+    let translate = |piece: &str| {
+        let pattern = follows_operator.then(|| unquote_string(piece).ok()).flatten();
+        if !piece.trim().is_empty() && !piece.starts_with('#') {
+            follows_operator = piece == "~";
+        }
+        pattern.map_or_else(|| piece.to_owned(), |pattern| quote(&re2::translate(&pattern)))
+    };
+    pieces(query).map(translate).collect()
 }
 
 fn check_supported(expression: &Expr) -> Result<()> {

@@ -79,3 +79,21 @@ fn unsupported_features_are_errors_even_without_data() {
         assert!(matches!(check(query), Err(Error::Unsupported(_))), "{query}: {:?}", check(query));
     }
 }
+
+#[test]
+fn the_lookback_decides_whether_an_old_sample_counts() {
+    let series_after = |minutes: i64, lookback_minutes: i64| {
+        let plan = Plan::instant("max_over_time(x[1m:1m]) and x", 999_000 + minutes * 60_000);
+        let plan = plan.and_then(|plan| plan.with_lookback(lookback_minutes * 60_000));
+        evaluate(plan, Limits::default()).unwrap().series.len()
+    };
+    assert_eq!((series_after(8, 5), series_after(8, 10)), (0, 10));
+    assert_eq!((series_after(3, 5), series_after(3, 1)), (10, 0));
+}
+
+#[test]
+fn matchers_and_label_replace_take_the_syntax_of_re2() {
+    let query = "label_replace(x{i =~ # digits\n `[\\w-.]`}, 'j', '$1', 'i', '([\\\\d-.])')";
+    let outcome = evaluate(Plan::instant(query, 1000), Limits::default()).unwrap();
+    assert_eq!(outcome.series[3].labels.get("j"), "3");
+}

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::fixture::{assert_isolated, get, run, start, tenant, wait_for};
 use crate::identity::tenants::call;
-use crate::support::daemon::run_on_host;
+use crate::support::daemon::{eventually, run_on_host};
 
 #[test]
 fn promtool_and_the_requests_of_grafana_work_unchanged() {
@@ -36,7 +36,15 @@ fn promtool_and_the_requests_of_grafana_work_unchanged() {
     assert!(api("status/buildinfo", &[])["data"]["version"].is_string());
     assert_eq!(api("metadata", &[])["data"]["novacron_vm_cpus"][0]["type"], "gauge");
     assert_eq!(api("metadata", &["limit=2"])["data"].as_object().unwrap().len(), 2);
-    assert_eq!(api("rules", &[])["data"], json!({ "groups": [] }));
+    assert_eq!(api("rules", &["type=record"])["data"], json!({ "groups": [] }));
+    let later = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() + 600;
+    let count_later = |lookback: &str| {
+        let query = r"query=count(novacron_vm_cpus{vm=~`[\w-.]+`})";
+        api("query", &[query, &format!("time={later}"), lookback])["data"]["result"][0]["value"][1]
+            .clone()
+    };
+    assert_eq!(count_later("lookback_delta=0"), Value::Null);
+    assert_eq!(count_later("lookback_delta=15m"), "2");
     let own = r#"match[]=novacron_vm_cpus{project="own"}"#;
     assert_eq!(api("label/vm/values", &[own])["data"], json!(["web"]));
     assert_eq!(api("labels", &[own])["data"], json!(["__name__", "project", "vm"]));
@@ -82,5 +90,52 @@ fn a_tenant_sees_only_the_series_of_their_project_since_its_creation() {
     assert_eq!(
         serde_json::from_str::<Value>(&response).unwrap()["data"]["metricsQuery"]["series"],
         json!([{ "labels": labels, "points": [{ "value": "1" }] }])
+    );
+}
+
+#[test]
+fn rules_and_alerts_are_listed_for_those_who_may_read_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = start(dir.path(), "[alerts]\ninterval = 1");
+    let own = tenant(&daemon, "own", "web");
+    tenant(&daemon, "other", "db");
+    let token = |line: &str| {
+        daemon.json(&line.split(' ').collect::<Vec<_>>())["secret"].as_str().unwrap().to_owned()
+    };
+    let admin = token("token create grafana");
+    let default = token("token create default --role viewer --only-project default");
+    run(&daemon, "--project own alert-rule create has-cpus --expr novacron_vm_cpus");
+    run(&daemon, "--project other alert-rule create slow --expr novacron_vm_cpus --for 1h");
+    run(&daemon, "alert-rule create always --expr vector(1)");
+    let api = |token: &str, path: &str, params: &[&str]| {
+        let text = get(&format!("{}/api/v1/{path}", daemon.base_url()), token, params);
+        serde_json::from_str::<Value>(&text).unwrap()["data"].take()
+    };
+    let rules = |token: &str, params: &[&str]| {
+        let mut lines = Vec::new();
+        for group in api(token, "rules", params)["groups"].as_array().unwrap() {
+            for rule in group["rules"].as_array().unwrap() {
+                lines.push(
+                    format!("{} {} {}", group["file"], rule["name"], rule["state"])
+                        .replace('"', ""),
+                );
+            }
+        }
+        lines
+    };
+    let names = ["rule_name[]=always", "rule_name[]=has-cpus", "rule_name[]=slow"];
+    let expected = ["default always firing", "other slow pending", "own has-cpus firing"];
+    eventually("the three rules' states", || rules(&admin, &names) == expected);
+    assert!(rules(&admin, &["file[]=default"]).contains(&"default node-down inactive".to_owned()));
+
+    assert_eq!(rules(&own, &[]), ["own has-cpus firing"]);
+    assert_eq!(rules(&own, &["project=other"]), [""; 0]);
+    assert_eq!(rules(&default, &[]), [""; 0]);
+    assert_eq!(api(&default, "alerts", &[])["alerts"], json!([]));
+    let alerts = api(&own, "alerts", &[])["alerts"].take();
+    assert_eq!(alerts.as_array().unwrap().len(), 1, "{alerts}");
+    assert_eq!(
+        (&alerts[0]["labels"]["vm"], &alerts[0]["state"]),
+        (&json!("web"), &json!("firing"))
     );
 }

@@ -1,0 +1,123 @@
+//! Alert rules and their alerts, as Prometheus lists them.
+//!
+//! Each project is a rule file, with one group for each scope of its rules.
+
+use std::collections::BTreeMap;
+
+use novacron_model::monitoring::alert::{AlertScope, AlertState, SEVERITY_LABEL};
+use novacron_model::{Alert, AlertRule, Kind, Object, Project};
+use novacron_store::{Snapshot, object};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::response::success;
+use super::{Form, Reply};
+use crate::authz::visibility::Visibility;
+use crate::rest::params::bad;
+use crate::route_table;
+
+/// Clients need these fields, and the evaluation of a rule is not recorded. Prometheus has this
+/// time for a rule that has not been evaluated.
+const NO_TIME: &str = "0001-01-01T00:00:00Z";
+
+pub fn rules(form: &Form) -> Reply {
+    let wants_alerting = match form.text("type").map(str::to_ascii_lowercase).as_deref() {
+        None | Some("alert") => true,
+        Some("record") => false,
+        Some(_) => return Err(bad("type", "neither alert nor record").into()),
+    };
+    let state = form.call.api.store.snapshot();
+    let mut alerts = BTreeMap::<_, Vec<_>>::new();
+    for alert in active_alerts(form, &state) {
+        alerts.entry(alert.spec.rule_uid).or_default().push(alert);
+    }
+    let mut groups = BTreeMap::<_, Vec<Value>>::new();
+    for rule in readable::<AlertRule>(form, &state) {
+        let file = rule.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();
+        let group = if rule.spec.scope == AlertScope::Cluster { "cluster" } else { "project" };
+        let filters =
+            [("file[]", file.as_str()), ("rule_group[]", group), ("rule_name[]", rule.name())];
+        let is_wanted = filters.iter().all(|(name, value)| form.selects(name, value));
+        if wants_alerting && is_wanted && !rule.spec.disabled {
+            let own = alerts.get(&rule.meta.uid).map_or(&[][..], Vec::as_slice);
+            let mut entry = rule_json(&rule, own);
+            if form.text("exclude_alerts") == Some("true") {
+                entry["alerts"] = json!([]);
+            }
+            groups.entry((file, group)).or_default().push(entry);
+        }
+    }
+    let groups = groups.into_iter().map(|((file, name), rules)| {
+        json!({
+            "name": name, "file": file, "rules": rules, "interval": 0, "limit": 0,
+            "evaluationTime": 0, "lastEvaluation": NO_TIME,
+        })
+    });
+    Ok(success(&json!({ "groups": groups.collect::<Vec<_>>() }), &[]))
+}
+
+pub fn alerts(form: &Form) -> axum::response::Response {
+    let alerts = active_alerts(form, &form.call.api.store.snapshot());
+    success(&json!({ "alerts": alerts.iter().map(alert_json).collect::<Vec<_>>() }), &[])
+}
+
+fn active_alerts(form: &Form, state: &Snapshot) -> Vec<Object<Alert>> {
+    let mut alerts = readable::<Alert>(form, state);
+    alerts.retain(|alert| alert.status.state != AlertState::Resolved);
+    alerts
+}
+
+/// The objects that the caller could list, in all projects or in the one that the request names.
+fn readable<K: Kind>(form: &Form, state: &Snapshot) -> Vec<Object<K>>
+where
+    Object<K>: Serialize,
+{
+    let visibility = Visibility::of(state, &form.call.caller);
+    let row = route_table::row_of(K::KIND);
+    let mut projects = object::list::<Project>(state, None);
+    projects.retain(|project| {
+        let name = Some(project.name());
+        form.text("project").is_none_or(|wanted| Some(wanted) == name)
+            && visibility.as_ref().is_none_or(|visibility| visibility.can_read_kind(&row, name))
+    });
+    let objects =
+        projects.iter().flat_map(|project| object::list::<K>(state, Some(project.meta.uid)));
+    let is_visible = |object: &Object<K>| {
+        visibility.as_ref().is_none_or(|visibility| {
+            visibility.can_see(state, K::KIND, object.name(), &json!(object).to_string())
+        })
+    };
+    objects.filter(is_visible).collect()
+}
+
+fn rule_json(rule: &Object<AlertRule>, alerts: &[Object<Alert>]) -> Value {
+    let is_firing = alerts.iter().any(|alert| alert.status.state == AlertState::Firing);
+    let state = match (is_firing, alerts.is_empty()) {
+        (true, _) => "firing",
+        (false, false) => "pending",
+        (false, true) => "inactive",
+    };
+    let spec = &rule.spec;
+    let mut labels = spec.labels.clone();
+    labels.insert(SEVERITY_LABEL.to_owned(), spec.severity.as_str().to_owned());
+    let mut entry = json!({
+        "type": "alerting", "name": rule.name(), "query": spec.expr, "state": state,
+        "duration": spec.pending.0, "keepFiringFor": spec.keep_firing_for.0,
+        "labels": labels, "annotations": { "summary": spec.summary },
+        "alerts": alerts.iter().map(alert_json).collect::<Vec<_>>(),
+        "health": "ok", "evaluationTime": 0, "lastEvaluation": NO_TIME,
+    });
+    if let Some(error) = &rule.status.error {
+        entry["health"] = "err".into();
+        entry["lastError"] = error.as_str().into();
+    }
+    entry
+}
+
+/// An alert keeps its summary, but not the value of its series.
+fn alert_json(alert: &Object<Alert>) -> Value {
+    json!({
+        "labels": alert.spec.labels, "annotations": { "summary": alert.status.evaluation.summary },
+        "state": alert.status.state, "activeAt": alert.meta.created, "value": "NaN",
+    })
+}
