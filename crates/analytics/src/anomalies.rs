@@ -1,14 +1,13 @@
 //! Anomalies in the stored series of VMs and nodes.
 //!
 //! ```text
-//!  metrics ─▶ a tracker per series ─▶ a lasting deviation ─▶ causes ─▶ a record in the store
+//!  metrics ─▶ a tracker per series ─▶ a rare deviation ─▶ causes ─▶ a record in the store
 //! ```
 //!
 //! The trackers live in the leader's memory, and a new leader rebuilds them from the metrics
 //! history. Only the start and the end of an anomaly are committed.
 
 mod causes;
-mod tracker;
 mod watcher;
 
 use novacron_model::Project;

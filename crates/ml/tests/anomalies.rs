@@ -1,9 +1,11 @@
 //! The detector and the ranking of causes, on generated series.
 
+use std::collections::BTreeSet;
+
 use novacron_ml::anomaly::{ALERT_RARITY, Detector, Kind, THRESHOLD, Verdict, WARM_UP};
 use novacron_ml::cause::{Source, Suspect, rank};
 use novacron_ml::synthetic::{Load, Random};
-use novacron_ml::{MINUTE, Sample};
+use novacron_ml::{DAY, MINUTE, Sample};
 
 fn series(load: Load, count: usize) -> Vec<Sample> {
     load.generate(&mut Random::new(7), 5 * MINUTE, count)
@@ -61,8 +63,11 @@ fn a_missing_daily_peak_is_anomalous_although_its_values_are_common() {
         }
     }
     let late: Vec<usize> = alarms(&samples).into_iter().filter(|index| *index > 2 * 288).collect();
-    assert_eq!(late.first(), Some(&(11 * 288 + 100)));
-    assert_eq!(verdicts(&samples)[late[0]].kind, Kind::Season);
+    let missed = 11 * 288 + 100;
+    assert!((missed..missed + 8).contains(&late[0]), "{late:?}");
+    // A job may start one sample late.
+    let verdict = verdicts(&samples)[missed + 1];
+    assert!(verdict.score >= THRESHOLD && verdict.kind == Kind::Season, "{verdict:?}");
 }
 
 #[test]
@@ -159,4 +164,38 @@ fn a_season_that_moves_by_an_hour_is_learned_again() {
     samples[10 * 288..].iter_mut().for_each(|sample| sample.time -= 60 * MINUTE);
     let late: Vec<usize> = alarms(&samples).into_iter().filter(|index| *index > 12 * 288).collect();
     assert!(late.is_empty(), "{late:?}");
+}
+
+#[test]
+fn a_daily_job_is_no_anomaly_after_its_first_day() {
+    // Minutes between samples, the minute of the day at which the job starts, and the noise.
+    for (step, start, noise) in [(5, 540, 0.0), (1, 542, 0.0), (60, 540, 0.0), (1, 542, 0.5)] {
+        let mut random = Random::new(1);
+        let sample = |minute: i64| {
+            let load = if (start..start + 540).contains(&(minute % 1440)) { 80.0 } else { 20.0 };
+            Sample::new(minute * MINUTE, load + noise * random.normal())
+        };
+        let samples: Vec<Sample> = (0..14 * 1440).step_by(step).map(sample).collect();
+        let mut detector = Detector::new(6.0 * noise);
+        for sample in samples {
+            let verdict = detector.observe(sample).unwrap();
+            assert!(sample.time < DAY || !verdict.anomalous, "{step}: {sample:?} {verdict:?}");
+        }
+    }
+}
+
+#[test]
+fn an_anomalous_value_is_outside_the_range_that_explains_it() {
+    let mut random = Random::new(3);
+    let mut kinds = BTreeSet::new();
+    for _ in 0..12 {
+        let samples = Load::random(&mut random).generate(&mut random, 5 * MINUTE, 3000);
+        for (sample, verdict) in samples.iter().zip(verdicts(&samples)) {
+            if verdict.anomalous {
+                assert!(!(verdict.lower..=verdict.upper).contains(&sample.value), "{verdict:?}");
+                kinds.insert(verdict.kind.name());
+            }
+        }
+    }
+    assert_eq!(Vec::from_iter(kinds), ["level", "season", "spike"]);
 }

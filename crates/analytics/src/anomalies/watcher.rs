@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_ml::anomaly::tracker::{CONTEXT, Onset, Tracker};
 use novacron_ml::{DAY, MINUTE, WEEK};
 use novacron_model::monitoring::anomaly::{Anomaly, PREFIX, ResourceMetric};
 use novacron_model::monitoring::query::{MetricsQuery, Query};
@@ -11,7 +12,6 @@ use novacron_model::{Error, Node, ObjectRef, Result, Time};
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 
 use super::causes::{Investigation, find_vm};
-use super::tracker::{CONTEXT, Onset, Tracker};
 use super::{is_orphaned, stored};
 use crate::queries::{self, History, Range, Subject, label};
 
@@ -46,6 +46,11 @@ type SeriesId = (ResourceMetric, String, String);
 fn id_of(anomaly: &Anomaly) -> SeriesId {
     let project = anomaly.subject.project.as_ref().map_or("", |project| project.as_str());
     (anomaly.metric, project.to_owned(), anomaly.subject.name.clone())
+}
+
+fn onset_of(anomaly: &Anomaly) -> Onset {
+    let Anomaly { started, value, lower, upper, .. } = *anomaly;
+    Onset { time: started.0, value, lower, upper }
 }
 
 pub struct Watcher {
@@ -114,7 +119,7 @@ impl Watcher {
             histories: BTreeMap::new(),
         };
         for (mut anomaly, tracker) in self.find_new(state, &anomalies, end) {
-            let samples = tracker.samples();
+            let samples = tracker.samples_until_end(&onset_of(&anomaly));
             anomaly.causes =
                 investigation.causes(&anomaly.subject, anomaly.metric, &samples).await?;
             put(&mut txn, &anomaly.summarized())?;
@@ -163,13 +168,13 @@ impl Watcher {
             } else if anomaly.ended.is_none() {
                 let tracker = self.trackers.get(&id_of(anomaly));
                 let last = tracker.and_then(Tracker::last);
-                let onset =
-                    Onset { time: anomaly.started.0, lower: anomaly.lower, upper: anomaly.upper };
                 // A series of a node that does not respond has not ended.
                 let is_absent =
                     !is_partial && last.is_none_or(|it| end - it.time > ABSENT_STEPS * self.step);
-                let ended = tracker.and_then(|it| it.recovered(onset)).or(is_absent.then_some(end));
-                let escalates = !anomaly.alerts && last.is_some_and(|it| alerts(anomaly, it.value));
+                let recovered = tracker.and_then(|tracker| tracker.recovered(&onset_of(anomaly)));
+                let ended = recovered.or(is_absent.then_some(end));
+                let escalates =
+                    !anomaly.alerts && tracker.is_some_and(|tracker| alerts(anomaly, tracker));
                 if ended.is_some() || escalates {
                     anomaly.ended = ended.map(Time);
                     anomaly.alerts |= escalates;
@@ -185,19 +190,20 @@ impl Watcher {
         let mut found = Vec::new();
         for (id, tracker) in &self.trackers {
             let (Some(onset), Some(last)) = (tracker.onset(), tracker.last()) else { continue };
-            // The return to the old range is not another anomaly.
-            let is_known = known.iter().find(|it| id_of(it) == *id).is_some_and(|it| {
-                let is_return = (it.lower..=it.upper).contains(&last.value);
-                it.ended.is_none_or(|ended| {
-                    onset.time <= ended.0
-                        || (is_return && end - ended.0 < CONTEXT as i64 * self.step)
-                })
+            let previous = known.iter().find(|anomaly| id_of(anomaly) == *id);
+            let is_new = previous.is_none_or(|previous| {
+                let ended = previous.ended.map(|time| time.0);
+                onset.is_new_after(&onset_of(previous), ended, self.step)
             });
-            let is_good = last.value < onset.lower && is_waiting(id.0);
-            if !is_known && !is_good && end - last.time <= self.step {
-                let anomaly =
-                    subject_of(state, id).map(|it| self.describe(it, id.0, onset, last.value));
-                found.extend(anomaly.map(|anomaly| (anomaly, tracker)));
+            let is_good = onset.value < onset.lower && is_waiting(id.0);
+            if is_new
+                && !is_good
+                && end - last.time <= self.step
+                && let Some(subject) = subject_of(state, id)
+            {
+                let mut anomaly = self.describe(subject, id.0, onset);
+                anomaly.alerts = alerts(&anomaly, tracker);
+                found.push((anomaly, tracker));
             }
         }
         found.sort_by_key(|(anomaly, _)| !anomaly.alerts);
@@ -211,7 +217,6 @@ impl Watcher {
         subject: ObjectRef,
         metric: ResourceMetric,
         onset: Onset,
-        value: f64,
     ) -> Anomaly {
         let (kind, matchers) = match &subject.project {
             Some(project) => {
@@ -219,7 +224,7 @@ impl Watcher {
             }
             None => (Subject::Node, format!("node=\"{}\"", subject.name)),
         };
-        let mut anomaly = Anomaly {
+        Anomaly {
             // The ID is the same if a new leader finds the same onset.
             id: format!("{}-{}-{}", onset.time / 1000, metric as u8, subject.uid.simple()),
             subject,
@@ -228,15 +233,13 @@ impl Watcher {
             query: queries::expression(kind, metric, &matchers, self.window()),
             started: Time(onset.time),
             ended: None,
-            value,
+            value: onset.value,
             lower: onset.lower,
             upper: onset.upper,
             alerts: false,
             summary: String::new(),
             causes: Vec::new(),
-        };
-        anomaly.alerts = alerts(&anomaly, value);
-        anomaly
+        }
     }
 }
 
@@ -245,8 +248,9 @@ fn is_waiting(metric: ResourceMetric) -> bool {
     matches!(metric, ResourceMetric::CpuSteal | ResourceMetric::DiskLatency)
 }
 
-/// Whether an anomaly that is at `value` needs attention. A VM that is only busier does not.
-fn alerts(anomaly: &Anomaly, value: f64) -> bool {
+/// Whether an anomaly needs attention. A single peak, or a VM that is only busier, does not.
+fn alerts(anomaly: &Anomaly, tracker: &Tracker) -> bool {
+    let Some(value) = tracker.sustained() else { return false };
     let is_shared_or_fixed =
         anomaly.subject.project.is_none() || anomaly.metric == ResourceMetric::Memory;
     value > anomaly.upper

@@ -4,7 +4,7 @@
 //! grows with the resource's utilization, or for a leak the host's used memory. One innocent VM
 //! raises its load at about the same time, and another one restarts.
 
-use novacron_ml::anomaly::{ALERT_RARITY, Detector};
+use novacron_ml::anomaly::tracker::{CONTEXT, Tracker};
 use novacron_ml::cause::{Source, Suspect, rank};
 use novacron_ml::synthetic::{Load, Random};
 use novacron_ml::{MINUTE, Sample};
@@ -67,19 +67,18 @@ fn trial(fault: Fault, random: &mut Random) -> Option<bool> {
     };
     let target: Vec<Sample> = (0..LENGTH).map(symptom).collect();
     // The daemon also ignores changes of memory below 2 %.
-    let mut detector = Detector::new(if fault == Fault::MemoryLeak { 0.02 } else { 0.0 });
-    let anomalous: Vec<bool> = target
-        .iter()
-        .map(|it| detector.observe(*it).is_some_and(|it| it.rarity >= ALERT_RARITY))
-        .collect();
-    let found = (ONSET..LENGTH - 1).find(|index| anomalous[*index])?;
-    let window = found - 60..=found + 1;
+    let mut tracker = Tracker::new(if fault == Fault::MemoryLeak { 0.02 } else { 0.0 });
+    let (found, onset) = target.iter().enumerate().find_map(|(index, sample)| {
+        tracker.observe(*sample);
+        Some((index, tracker.onset().filter(|onset| onset.time >= target[ONSET].time)?))
+    })?;
+    let window = found - CONTEXT..=found;
     let suspects: Vec<Suspect> = vms
         .iter()
         .map(|vm| Suspect { samples: &vm[window.clone()], group: 0, resolution: 0.0 })
         .collect();
     let restart = target[found - random.index(30)].time;
-    let causes = rank(&target[window], &suspects, &[restart]);
+    let causes = rank(&tracker.samples_until_end(&onset), &suspects, &[restart]);
     Some(causes.first().is_some_and(|cause| cause.source == Source::Series(0)))
 }
 

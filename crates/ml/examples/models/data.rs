@@ -9,12 +9,13 @@ use crate::Result;
 
 /// The directory of a data set, or `None` after saying that its benchmark is skipped.
 pub fn directory(name: &str) -> Option<PathBuf> {
-    let root = std::env::var_os("NOVACRON_DATA").unwrap_or_else(|| "../shared/data".into());
-    let directory = Path::new(&root).join(name);
-    if !directory.is_dir() {
-        println!("skipped: {} is missing; set NOVACRON_DATA", directory.display());
+    let roots = std::env::var_os("NOVACRON_DATA").unwrap_or_else(|| "../shared/data".into());
+    let mut candidates = std::env::split_paths(&roots).map(|root| root.join(name));
+    let directory = candidates.find(|directory| directory.is_dir());
+    if directory.is_none() {
+        println!("skipped: no directory in NOVACRON_DATA has the data set \"{name}\"");
     }
-    directory.is_dir().then_some(directory)
+    directory
 }
 
 /// The rows of a CSV file without its header. The `zstd` program unpacks a `.zst` file.

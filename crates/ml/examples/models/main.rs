@@ -1,7 +1,7 @@
 //! Benchmarks of the models. The argument selects those whose name contains it.
 //!
-//! `generated-*` run on seeded series and guide the design. `nab` and `load` score public data in
-//! `NOVACRON_DATA` or `../shared/data`; their results must not choose parameters.
+//! `generated-*` run on seeded series. `nab`, `wsd` and `load` score the public data in the
+//! directories that `NOVACRON_DATA` lists, separated by colons; the default is `../shared/data`.
 
 // Counts and times in a benchmark are small.
 #![allow(
@@ -21,11 +21,12 @@ type Benchmark = fn() -> Result<()>;
 
 fn main() -> Result<()> {
     let only = std::env::args().nth(1).unwrap_or_default();
-    let benchmarks: [(&str, Benchmark); 6] = [
+    let benchmarks: [(&str, Benchmark); 7] = [
         ("generated-anomalies", anomalies::generated),
         ("generated-causes", causes::generated),
         ("generated-forecasts", forecasts::generated),
         ("nab", anomalies::nab),
+        ("wsd", anomalies::wsd),
         ("load", forecasts::public),
         ("forecast-cost", forecasts::cost),
     ];

@@ -6,7 +6,7 @@
 
 use crate::stats::MovingAverage;
 
-/// The shortest block in samples.
+/// The length of a block in samples.
 pub const BLOCK: usize = 32;
 /// The number of peaks above the threshold.
 const PEAKS: usize = 10;
@@ -81,7 +81,6 @@ impl Tail {
 /// The model of a signal's highest and lowest values.
 #[derive(Clone, Debug)]
 pub struct Extremes {
-    block: usize,
     count: usize,
     center: MovingAverage,
     upper: Tail,
@@ -89,15 +88,13 @@ pub struct Extremes {
 }
 
 impl Extremes {
-    /// For a signal that averages `window` samples.
-    pub fn new(window: usize) -> Self {
-        Self { lower: Some(Tail::new()), ..Self::upper(window) }
+    pub fn both() -> Self {
+        Self { lower: Some(Tail::new()), ..Self::upper() }
     }
 
     /// For a signal whose low values are never unusual.
-    pub fn upper(window: usize) -> Self {
-        let block = BLOCK.max(window + window / 2);
-        Self { block, count: 0, center: MovingAverage::default(), upper: Tail::new(), lower: None }
+    pub fn upper() -> Self {
+        Self { count: 0, center: MovingAverage::default(), upper: Tail::new(), lower: None }
     }
 
     /// Returns the decimal logarithm of the number of samples in which `value` is expected once,
@@ -115,9 +112,9 @@ impl Extremes {
             let Some(tail) = tail else { continue };
             rarity = rarity.max(tail.rarity(sign * value, samples, resolution));
             tail.pending[0] = tail.pending[0].max(sign * value);
-            if self.count.is_multiple_of(self.block) {
-                let block = (self.count / self.block) as u32;
-                let oldest = block.saturating_sub((MEMORY / self.block) as u32);
+            if self.count.is_multiple_of(BLOCK) {
+                let block = (self.count / BLOCK) as u32;
+                let oldest = block.saturating_sub((MEMORY / BLOCK) as u32);
                 tail.close_block(block, oldest, sign * self.center.value, resolution);
             }
         }

@@ -155,10 +155,11 @@ pub struct DetectedAnomaly {
     pub index: usize,
     pub time: Time,
     pub value: f64,
-    /// The expected range of a single value.
+    /// The range that the value has left.
     pub lower: f64,
     pub upper: f64,
     pub score: f64,
-    /// The unusual aspect: `spike`, `level`, `variability`, `season` or `shape`.
+    /// What the range follows: the last few samples (`spike`), the recent level (`level`), or the
+    /// time of day or week (`season`).
     pub kind: String,
 }
