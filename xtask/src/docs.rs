@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use novacron_model::monitoring::catalog;
 use serde_json::Value;
 
 use crate::tidy::root;
@@ -28,6 +29,7 @@ pub fn run(args: &Args) -> Result<()> {
         ("docs/reference/cli.md", stdout_of(&novacron, &["reference"])?),
         ("docs/reference/settings.md", settings(&root)?),
         ("docs/reference/drivers.md", drivers()),
+        ("docs/reference/metrics.md", metrics()?),
     ];
     let mut stale = Vec::new();
     for (path, generated) in references {
@@ -84,6 +86,27 @@ fn drivers() -> String {
         "# Driver capabilities\n\nGenerated from the code. A request that needs a missing \
          capability is refused. See [Drivers](../drivers.md).\n\n{table}"
     )
+}
+
+fn metrics() -> Result<String> {
+    let mut text = String::from(
+        "# Metrics\n\nGenerated from the code. [Metrics and logs](../metrics.md) explains how to \
+         query them. A metric without a unit is a count, or 1 for yes and 0 for no. A histogram has \
+         the series `_bucket` (with the label `le`), `_count` and `_sum`.\n",
+    );
+    for (heading, metrics) in catalog::SECTIONS {
+        writeln!(text, "\n## {heading}\n")?;
+        writeln!(text, "| Name | Type | Labels | Unit | Meaning |\n|---|---|---|---|---|")?;
+        for metric in *metrics {
+            let labels: Vec<String> =
+                metric.labels.iter().map(|name| format!("`{name}`")).collect();
+            let name = format!("`{}`", metric.name);
+            let unit = metric.unit().unwrap_or_default();
+            let cells = [&name, metric.metric_type.name(), &labels.join(", "), unit, metric.help];
+            writeln!(text, "| {} |", cells.join(" | "))?;
+        }
+    }
+    Ok(text)
 }
 
 fn settings(root: &Path) -> Result<String> {

@@ -12,6 +12,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use novacron_model::Error;
+use novacron_model::monitoring::catalog::{self, MetricType};
 
 use crate::problem::ApiResult;
 use crate::rest::context::RequestContext;
@@ -33,21 +34,11 @@ pub fn install() {
         let recorder = builder.build_recorder();
         let handle = recorder.handle();
         metrics::set_global_recorder(recorder).ok()?;
-        metrics::describe_histogram!(
-            LATENCY,
-            metrics::Unit::Seconds,
-            "Time until the response headers were ready."
-        );
-        metrics::describe_histogram!(
-            "novacron_raft_commit_seconds",
-            metrics::Unit::Seconds,
-            "Time to commit through Raft."
-        );
-        metrics::describe_histogram!(
-            "novacron_scheduler_round_seconds",
-            metrics::Unit::Seconds,
-            "Duration of a round of the scheduler."
-        );
+        for metric in catalog::SECTIONS.iter().flat_map(|(_, metrics)| *metrics) {
+            if metric.metric_type == MetricType::Histogram {
+                metrics::describe_histogram!(metric.name, metrics::Unit::Seconds, metric.help);
+            }
+        }
         Some(handle)
     });
 }

@@ -188,8 +188,10 @@ fn metadata(form: &Form) -> Response {
     let mut all = Map::new();
     for (name, family) in &scrape.families {
         if all.len() < limit && form.text("metric").is_none_or(|wanted| wanted == *name) {
-            let entry =
-                json!({ "type": family.metric_type.name(), "help": family.help, "unit": "" });
+            let metric = family.metric;
+            // Each part of a histogram is listed by itself.
+            let kind = if *name == metric.name { metric.metric_type.name() } else { "counter" };
+            let entry = json!({ "type": kind, "help": metric.help, "unit": "" });
             all.insert((*name).to_owned(), json!([entry]));
         }
     }

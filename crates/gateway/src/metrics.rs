@@ -88,13 +88,13 @@ impl MetricSource for RemoteMetrics {
             let labels = subject.labels.iter().map(|(name, value)| (*name, value.as_str()));
             let labels: Vec<_> = labels.collect();
             let [cpus, memory_max, cpu, memory] = subject.names;
-            out.gauge(cpus, "Number of CPUs.", &labels, f64::from(subject.cpus));
-            out.gauge(memory_max, "Total memory.", &labels, float(subject.memory.0));
+            out.record(cpus, &labels, f64::from(subject.cpus));
+            out.record(memory_max, &labels, float(subject.memory.0));
             if usage.cpu.is_some() {
-                out.counter(cpu, "CPU time.", &labels, reading.cpu_seconds_at(now));
+                out.record(cpu, &labels, reading.cpu_seconds_at(now));
             }
             if let Some(used) = usage.memory {
-                out.gauge(memory, "Host memory in use.", &labels, float(used.0));
+                out.record(memory, &labels, float(used.0));
             }
         }
     }

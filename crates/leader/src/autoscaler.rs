@@ -170,8 +170,7 @@ fn add_sizes(series: &mut Scrape, group: &Object<ScalingGroup>, evaluation: &Eva
         let Some(members) = members else { continue };
         let labels =
             [("project", project_of(group)), ("scaling_group", group.name()), ("size", size)];
-        let help = "Members that a scaling group has, wants or is predicted to need.";
-        series.gauge("novacron_scaling_group_members", help, &labels, f64::from(members));
+        series.record("novacron_scaling_group_members", &labels, f64::from(members));
     }
 }
 

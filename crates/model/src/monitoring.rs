@@ -5,6 +5,7 @@ pub mod alert_route;
 pub mod alert_rule;
 pub mod anomaly;
 pub mod audit;
+pub mod catalog;
 pub mod chain;
 pub mod collect;
 pub mod dashboard;

@@ -36,15 +36,9 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn gauge(&mut self, name: &'static str, help: &'static str, value: impl Into<Option<f64>>) {
+    fn record(&mut self, name: &'static str, value: impl Into<Option<f64>>) {
         if let Some(value) = value.into() {
-            self.out.gauge(name, help, self.labels, value);
-        }
-    }
-
-    fn counter(&mut self, name: &'static str, help: &'static str, value: impl Into<Option<f64>>) {
-        if let Some(value) = value.into() {
-            self.out.counter(name, help, self.labels, value);
+            self.out.record(name, self.labels, value);
         }
     }
 }
@@ -66,16 +60,16 @@ impl MetricSource for AgentHandle {
 fn write_totals(writer: &mut Writer<'_>, names: [&'static str; 7], totals: &Counters) {
     let Counters { cpu, disk, network, .. } = *totals;
     let values = [
-        ("CPU time used.", cpu.map(seconds)),
-        ("Bytes read from disks.", disk.map(|disk| float(disk.read))),
-        ("Bytes written to disks.", disk.map(|disk| float(disk.written))),
-        ("Read operations of disks.", disk.map(|disk| float(disk.reads))),
-        ("Write operations of disks.", disk.map(|disk| float(disk.writes))),
-        ("Bytes received.", network.map(|network| float(network.received))),
-        ("Bytes sent.", network.map(|network| float(network.sent))),
+        cpu.map(seconds),
+        disk.map(|disk| float(disk.read)),
+        disk.map(|disk| float(disk.written)),
+        disk.map(|disk| float(disk.reads)),
+        disk.map(|disk| float(disk.writes)),
+        network.map(|network| float(network.received)),
+        network.map(|network| float(network.sent)),
     ];
-    for (name, (help, value)) in names.into_iter().zip(values) {
-        writer.counter(name, help, value);
+    for (name, value) in names.into_iter().zip(values) {
+        writer.record(name, value);
     }
 }
 
@@ -85,16 +79,15 @@ fn write_node(node: &Node, out: &mut Scrape) {
     let labels = [("node", node.name())];
     let mut writer = Writer { out, labels: &labels };
     write_totals(&mut writer, NODE_TOTALS, &totals);
-    writer.gauge("novacron_node_cpus", "Number of CPUs.", f64::from(host.cpus));
-    writer.gauge("novacron_node_memory_max_bytes", "Total memory.", float(host.memory.0));
+    writer.record("novacron_node_cpus", f64::from(host.cpus));
+    writer.record("novacron_node_memory_max_bytes", float(host.memory.0));
     let used = totals.memory.map(|used| float(used.0));
-    writer.gauge("novacron_node_memory_bytes", "Host memory in use.", used);
-    writer.gauge("novacron_node_load1", "Load average of the last minute.", details.load);
-    let help = "CPU time taken by the hypervisor that runs this node.";
-    writer.counter("novacron_node_cpu_steal_seconds_total", help, details.steal.map(seconds));
+    writer.record("novacron_node_memory_bytes", used);
+    writer.record("novacron_node_load1", details.load);
+    writer.record("novacron_node_cpu_steal_seconds_total", details.steal.map(seconds));
     for (resource, stalled) in details.pressure {
-        let (labels, help) = ([labels[0], ("resource", resource)], "Time with a stalled task.");
-        out.counter("novacron_node_pressure_seconds_total", help, &labels, seconds(stalled));
+        let labels = [labels[0], ("resource", resource)];
+        out.record("novacron_node_pressure_seconds_total", &labels, seconds(stalled));
     }
 }
 
@@ -104,11 +97,11 @@ fn write_pools(node: &Node, out: &mut Scrape) {
         let labels = [("pool", pool.name()), ("node", node.name())];
         let mut writer = Writer { out, labels: &labels };
         let up = f64::from(u8::from(usage.is_some()));
-        writer.gauge("novacron_pool_up", "Whether the node can use the pool.", up);
+        writer.record("novacron_pool_up", up);
         let Some(usage) = usage else { continue };
         let (total, free) = (float(usage.total.0), float(usage.free.0));
-        writer.gauge("novacron_pool_capacity_bytes", "Size of the pool's file system.", total);
-        writer.gauge("novacron_pool_used_bytes", "Space that is not free.", total - free);
-        writer.gauge("novacron_pool_free_bytes", "Free space.", free);
+        writer.record("novacron_pool_capacity_bytes", total);
+        writer.record("novacron_pool_used_bytes", total - free);
+        writer.record("novacron_pool_free_bytes", free);
     }
 }

@@ -212,12 +212,7 @@ impl Watcher {
         found
     }
 
-    fn describe(
-        &self,
-        subject: ObjectRef,
-        metric: ResourceMetric,
-        onset: Onset,
-    ) -> Anomaly {
+    fn describe(&self, subject: ObjectRef, metric: ResourceMetric, onset: Onset) -> Anomaly {
         let (kind, matchers) = match &subject.project {
             Some(project) => {
                 (Subject::Vm, format!("project=\"{project}\",vm=\"{}\"", subject.name))

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use novacron_model::monitoring::catalog::Metric;
 use novacron_model::monitoring::collect::{Scrape, float};
 use novacron_model::monitoring::metrics::Reading;
 use novacron_model::monitoring::query::format_value;
@@ -15,14 +16,8 @@ use crate::state::Api;
 
 const REVISION: &str = "novacron_store_revision";
 
-/// One metric of VMs and of nodes.
-struct Metric {
-    /// The suffix after `novacron_vm_` or `novacron_node_`.
-    name: &'static str,
-    kind: &'static str,
-    help: &'static str,
-    value: fn(&Row) -> Option<f64>,
-}
+/// The suffix of a metric after `novacron_vm_` or `novacron_node_`, and its value.
+type Usage = (&'static str, fn(&Row) -> Option<f64>);
 
 /// One VM or node.
 struct Row {
@@ -32,39 +27,19 @@ struct Row {
     reading: Reading,
 }
 
-const fn gauge(name: &'static str, help: &'static str, value: fn(&Row) -> Option<f64>) -> Metric {
-    Metric { name, kind: "gauge", help, value }
-}
-
-const fn counter(name: &'static str, help: &'static str, value: fn(&Row) -> Option<f64>) -> Metric {
-    Metric { name, kind: "counter", help, value }
-}
-
-const METRICS: [Metric; 10] = [
-    gauge("cpus", "Number of CPUs.", |row| Some(f64::from(row.cpus))),
-    counter("cpu_seconds_total", "CPU time used.", |row| {
-        row.reading.totals.cpu.map(|cpu| cpu.as_secs_f64())
-    }),
-    gauge("memory_max_bytes", "Total memory.", |row| Some(float(row.memory_max.0))),
-    gauge("memory_bytes", "Host memory in use.", |row| {
-        row.reading.totals.memory.map(|memory| float(memory.0))
-    }),
-    counter("disk_read_bytes_total", "Bytes read from disks.", |row| {
-        row.reading.totals.disk.map(|disk| float(disk.read))
-    }),
-    counter("disk_written_bytes_total", "Bytes written to disks.", |row| {
-        row.reading.totals.disk.map(|disk| float(disk.written))
-    }),
-    counter("disk_reads_total", "Read operations of disks.", |row| {
-        row.reading.totals.disk.map(|disk| float(disk.reads))
-    }),
-    counter("disk_writes_total", "Write operations of disks.", |row| {
-        row.reading.totals.disk.map(|disk| float(disk.writes))
-    }),
-    counter("network_received_bytes_total", "Bytes received.", |row| {
+const METRICS: [Usage; 10] = [
+    ("cpus", |row| Some(f64::from(row.cpus))),
+    ("cpu_seconds_total", |row| row.reading.totals.cpu.map(|cpu| cpu.as_secs_f64())),
+    ("memory_max_bytes", |row| Some(float(row.memory_max.0))),
+    ("memory_bytes", |row| row.reading.totals.memory.map(|memory| float(memory.0))),
+    ("disk_read_bytes_total", |row| row.reading.totals.disk.map(|disk| float(disk.read))),
+    ("disk_written_bytes_total", |row| row.reading.totals.disk.map(|disk| float(disk.written))),
+    ("disk_reads_total", |row| row.reading.totals.disk.map(|disk| float(disk.reads))),
+    ("disk_writes_total", |row| row.reading.totals.disk.map(|disk| float(disk.writes))),
+    ("network_received_bytes_total", |row| {
         row.reading.totals.network.map(|network| float(network.received))
     }),
-    counter("network_sent_bytes_total", "Bytes sent.", |row| {
+    ("network_sent_bytes_total", |row| {
         row.reading.totals.network.map(|network| float(network.sent))
     }),
 ];
@@ -72,7 +47,7 @@ const METRICS: [Metric; 10] = [
 /// Renders the metrics of running nodes and VMs.
 pub async fn render(api: &Api) -> String {
     let mut text = String::new();
-    head(&mut text, REVISION, "gauge", "The revision of the state.");
+    head(&mut text, REVISION);
     let _ = writeln!(text, "{REVISION} {}", api.store.snapshot().revision());
     write_all(&mut text, "novacron_node_", &nodes(api).await);
     let mut vms = vms(api).await;
@@ -80,7 +55,7 @@ pub async fn render(api: &Api) -> String {
     let left_out = vms.split_off(included).len();
     write_all(&mut text, "novacron_vm_", &vms);
     let name = "novacron_vms_left_out";
-    head(&mut text, name, "gauge", "Running VMs omitted by the metrics_vms limit.");
+    head(&mut text, name);
     // Writing to a string cannot fail.
     let _ = writeln!(text, "{name} {left_out}");
     let included = (left_out > 0).then(|| vms.iter().map(|row| row.labels.as_str()).collect());
@@ -92,14 +67,12 @@ pub async fn render(api: &Api) -> String {
 fn write_scrape(text: &mut String, scrape: &Scrape, vms: Option<&BTreeSet<&str>>) {
     for (name, family) in &scrape.families {
         let suffix = name.strip_prefix("novacron_vm_").or(name.strip_prefix("novacron_node_"));
-        if *name == REVISION || METRICS.iter().any(|metric| Some(metric.name) == suffix) {
+        if *name == REVISION || METRICS.iter().any(|(usage, _)| Some(*usage) == suffix) {
             continue;
         }
-        match histogram_of(scrape, name) {
-            // The families are sorted by name, so the buckets precede the count and the sum.
-            Some(base) if name.ends_with("_bucket") => head(text, base, "histogram", family.help),
-            Some(_) => {}
-            None => head(text, name, family.metric_type.name(), family.help),
+        // The families are sorted by name, so a histogram's buckets precede its count and sum.
+        if *name == family.metric.name || name.ends_with("_bucket") {
+            head(text, name);
         }
         for series in &family.values {
             if let (Some(vms), Some(project), Some(vm)) =
@@ -116,13 +89,6 @@ fn write_scrape(text: &mut String, scrape: &Scrape, vms: Option<&BTreeSet<&str>>
             let _ = writeln!(text, "{name}{{{labels}}} {}", format_value(series.value));
         }
     }
-}
-
-/// The name of the histogram whose buckets, count or sum the metric `name` holds.
-fn histogram_of<'a>(scrape: &Scrape, name: &'a str) -> Option<&'a str> {
-    let (base, part) = name.rsplit_once('_')?;
-    let is_part = matches!(part, "bucket" | "count" | "sum");
-    (is_part && scrape.families.contains_key(format!("{base}_bucket").as_str())).then_some(base)
 }
 
 fn vm_labels(project: &str, vm: &str) -> String {
@@ -156,19 +122,21 @@ async fn vms(api: &Api) -> Vec<Row> {
 
 /// Names need no escapes: they are DNS labels.
 fn write_all(text: &mut String, prefix: &str, rows: &[Row]) {
-    for metric in &METRICS {
-        let name = format!("{prefix}{}", metric.name);
-        head(text, &name, metric.kind, metric.help);
+    for (suffix, value) in METRICS {
+        let name = format!("{prefix}{suffix}");
+        head(text, &name);
         for row in rows {
-            if let Some(value) = (metric.value)(row) {
+            if let Some(value) = value(row) {
                 let _ = writeln!(text, "{name}{{{}}} {value}", row.labels);
             }
         }
     }
 }
 
-fn head(text: &mut String, name: &str, kind: &str, help: &str) {
-    let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
+fn head(text: &mut String, series: &str) {
+    if let Some(Metric { name, metric_type, help, .. }) = Metric::of_series(series) {
+        let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {}\n", metric_type.name());
+    }
 }
 
 #[cfg(test)]
@@ -178,14 +146,14 @@ mod tests {
     #[test]
     fn the_parts_of_a_histogram_share_one_type() {
         let mut scrape = Scrape::default();
-        scrape.counter("a_seconds_sum", "Time.", &[], 2.0);
-        scrape.counter("a_seconds_count", "Time.", &[], 1.0);
-        scrape.counter("a_seconds_bucket", "Time.", &[("le", "+Inf")], 1.0);
-        scrape.gauge("b_count", "Items.", &[], 3.0);
+        scrape.record("novacron_lb_request_duration_seconds_sum", &[], 2.0);
+        scrape.record("novacron_lb_request_duration_seconds_count", &[], 1.0);
+        scrape.record("novacron_lb_request_duration_seconds_bucket", &[("le", "+Inf")], 1.0);
+        scrape.record("novacron_vms", &[], 3.0);
         let mut text = String::new();
         write_scrape(&mut text, &scrape, None);
         let types: Vec<&str> = text.lines().filter_map(|it| it.strip_prefix("# TYPE ")).collect();
-        assert_eq!(types, ["a_seconds histogram", "b_count gauge"]);
+        assert_eq!(types, ["novacron_lb_request_duration_seconds histogram", "novacron_vms gauge"]);
         assert_eq!(text.lines().filter(|line| !line.starts_with('#')).count(), 4);
     }
 }

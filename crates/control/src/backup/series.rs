@@ -31,12 +31,10 @@ pub fn collect(state: &Snapshot, now: Time, out: &mut Scrape) {
     for plan in object::list::<DrPlan>(state, None) {
         let labels = [("project", project(&plan.meta)), ("plan", plan.name())];
         if let Some(point) = plan.status.readiness.as_ref().and_then(|it| it.recovery_point) {
-            let help = "Age of the oldest backup that a failover would use.";
-            out.gauge("novacron_dr_rpo_seconds", help, &labels, seconds(now.since(point)));
+            out.record("novacron_dr_rpo_seconds", &labels, seconds(now.since(point)));
         }
         if let Some(rto) = plan.status.rto {
-            let help = "Duration of the last complete test or failover.";
-            out.gauge("novacron_dr_rto_seconds", help, &labels, seconds(rto.duration_ms));
+            out.record("novacron_dr_rto_seconds", &labels, seconds(rto.duration_ms));
         }
     }
 }
@@ -56,41 +54,29 @@ fn count(items: usize) -> f64 {
 fn vm_series(backups: &[&Object<Backup>], labels: &[(&str, &str)], now: Time, out: &mut Scrape) {
     let usable = || backups.iter().filter(|backup| usable_since(backup).is_some());
     let damaged = backups.iter().filter(|it| it.status.verification.is_some_and(|it| !it.intact));
-    out.gauge("novacron_backups", "Complete, undamaged backups.", labels, count(usable().count()));
-    let help = "Backups in which verification found damage.";
-    out.gauge("novacron_backups_damaged", help, labels, count(damaged.count()));
+    out.record("novacron_backups", labels, count(usable().count()));
+    out.record("novacron_backups_damaged", labels, count(damaged.count()));
     let newest = order::newest(usable().filter_map(|backup| backup.status.data.as_ref()), now);
     if let Some(data) = newest.filter(|data| !order::is_future(data.taken, now)) {
-        let help = "Age of the newest undamaged backup.";
-        out.gauge("novacron_backup_age_seconds", help, labels, seconds(now.since(data.taken)));
-        let help = "Time that the newest backup took.";
-        out.gauge("novacron_backup_duration_seconds", help, labels, seconds(data.duration_ms));
-        let help = "Data that the newest backup added to the repository.";
-        out.gauge("novacron_backup_stored_bytes", help, labels, float(data.stored.0));
+        out.record("novacron_backup_age_seconds", labels, seconds(now.since(data.taken)));
+        out.record("novacron_backup_duration_seconds", labels, seconds(data.duration_ms));
+        out.record("novacron_backup_stored_bytes", labels, float(data.stored.0));
     }
     let tests = backups.iter().filter_map(|backup| backup.status.boot_test.as_ref());
     if let Some(test) = tests.max_by_key(|test| test.time) {
         let passed = f64::from(u8::from(test.state == BootTestState::Passed));
-        let help = "Whether the latest boot test passed.";
-        out.gauge("novacron_backup_boot_test_passed", help, labels, passed);
+        out.record("novacron_backup_boot_test_passed", labels, passed);
     }
 }
 
 fn policy_series(policy: &Object<BackupPolicy>, out: &mut Scrape) {
     let (status, vms) = (&policy.status, policy.status.vms());
     let labels = &[("project", project(&policy.meta)), ("policy", policy.name())];
-    out.gauge("novacron_backup_policy_vms", "VMs that a policy selects.", labels, count(vms.len()));
+    out.record("novacron_backup_policy_vms", labels, count(vms.len()));
     let overdue = count(vms.iter().filter(|vm| vm.overdue).count());
-    out.gauge("novacron_backup_policy_overdue_vms", "VMs that are overdue.", labels, overdue);
+    out.record("novacron_backup_policy_overdue_vms", labels, overdue);
     let entries = status.last_run.iter().flat_map(|run| &run.vms);
     let failed = count(entries.filter(|vm| vm.state == PolicyVmState::Failed).count());
-    let help = "VMs that the last run did not back up.";
-    out.gauge("novacron_backup_policy_failed_vms", help, labels, failed);
-    let help = "Space that counts against the policy's quota.";
-    out.gauge(
-        "novacron_backup_policy_usage_bytes",
-        help,
-        labels,
-        float(status.maintenance.usage.0),
-    );
+    out.record("novacron_backup_policy_failed_vms", labels, failed);
+    out.record("novacron_backup_policy_usage_bytes", labels, float(status.maintenance.usage.0));
 }

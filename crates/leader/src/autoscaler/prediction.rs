@@ -69,12 +69,7 @@ impl Forecasts {
             let serving = f64::from(group.status.serving.max(1));
             let load = readings.get(&signal).map(|reading| reading.average * serving);
             if let Some(load) = load {
-                series.gauge(
-                    LOAD,
-                    "The load of a scaling group, summed over members.",
-                    &labels,
-                    load,
-                );
+                series.record(LOAD, &labels, load);
             }
             let predictor = match before.remove(&signal) {
                 _ if policy.predictive == PredictiveMode::Off => None,
@@ -88,12 +83,7 @@ impl Forecasts {
             });
             let Ok((peak, predictor)) = observed.await else { continue };
             if let Some(peak) = peak {
-                series.gauge(
-                    FORECAST,
-                    "The peak load until a new member would serve.",
-                    &labels,
-                    peak,
-                );
+                series.record(FORECAST, &labels, peak);
                 predictions.insert(signal.clone(), peak);
             }
             self.predictors.insert(signal, predictor);

@@ -4,28 +4,13 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 
+use super::catalog::Metric;
+
 /// Reports the current values of a subsystem's series on this node.
 #[async_trait]
 pub trait MetricSource: Send + Sync {
     /// Called at each scrape. A series that is no longer reported ends at once.
     async fn collect(&self, out: &mut Scrape);
-}
-
-/// The type of a metric.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MetricType {
-    Gauge,
-    /// Only increases, until its process restarts.
-    Counter,
-}
-
-impl MetricType {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Gauge => "gauge",
-            Self::Counter => "counter",
-        }
-    }
 }
 
 /// The current value of one series.
@@ -39,8 +24,7 @@ pub struct ScrapedValue {
 /// All series of one metric.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MetricFamily {
-    pub metric_type: MetricType,
-    pub help: &'static str,
+    pub metric: &'static Metric,
     pub values: Vec<ScrapedValue>,
 }
 
@@ -52,30 +36,25 @@ pub struct Scrape {
 }
 
 impl Scrape {
-    pub fn gauge(
-        &mut self,
-        name: &'static str,
-        help: &'static str,
-        labels: &[(&str, &str)],
-        value: f64,
-    ) {
-        self.family(name, help, MetricType::Gauge).push(labels, value);
-    }
-
-    pub fn counter(
-        &mut self,
-        name: &'static str,
-        help: &'static str,
-        labels: &[(&str, &str)],
-        value: f64,
-    ) {
-        self.family(name, help, MetricType::Counter).push(labels, value);
+    /// Adds a series of a metric in the [catalog](super::catalog).
+    pub fn record(&mut self, name: &'static str, labels: &[(&str, &str)], value: f64) {
+        let metric = Metric::of_series(name);
+        let is_known = |label: &str| {
+            label == "le" || metric.is_some_and(|metric| metric.labels.contains(&label))
+        };
+        debug_assert!(
+            metric.is_some() && labels.iter().all(|(label, _)| is_known(label)),
+            "the catalog lacks {name} or one of its labels {labels:?}"
+        );
+        if let Some(metric) = metric {
+            self.family(name, metric).push(labels, value);
+        }
     }
 
     /// Adds the values of another scrape.
     pub fn merge(&mut self, other: Self) {
         for (name, family) in other.families {
-            self.family(name, family.help, family.metric_type).values.extend(family.values);
+            self.family(name, family.metric).values.extend(family.values);
         }
     }
 
@@ -87,14 +66,8 @@ impl Scrape {
         found.map(|series| series.value)
     }
 
-    fn family(
-        &mut self,
-        name: &'static str,
-        help: &'static str,
-        metric_type: MetricType,
-    ) -> &mut MetricFamily {
-        let new = || MetricFamily { metric_type, help, values: Vec::new() };
-        self.families.entry(name).or_insert_with(new)
+    fn family(&mut self, name: &'static str, metric: &'static Metric) -> &mut MetricFamily {
+        self.families.entry(name).or_insert_with(|| MetricFamily { metric, values: Vec::new() })
     }
 }
 

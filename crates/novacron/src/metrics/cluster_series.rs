@@ -40,15 +40,15 @@ impl MetricSource for ClusterSeries {
         let (state, is_leader) = (self.store.snapshot(), (self.is_leader)());
         let (last, applied) = self.store.log_indices();
         let free = self.store.health().free_bytes;
-        for (name, help, value) in [
-            ("novacron_raft_leader", "Whether this node is the leader.", flag(is_leader)),
-            ("novacron_raft_term", "The current term.", float(self.store.term())),
-            ("novacron_raft_last_log_index", "The last log entry.", float(last)),
-            ("novacron_raft_applied_index", "The last applied log entry.", float(applied)),
-            ("novacron_store_revision", "The revision of the state.", float(state.revision())),
-            ("novacron_store_free_bytes", "Free space for the state.", float(free)),
+        for (name, value) in [
+            ("novacron_raft_leader", flag(is_leader)),
+            ("novacron_raft_term", float(self.store.term())),
+            ("novacron_raft_last_log_index", float(last)),
+            ("novacron_raft_applied_index", float(applied)),
+            ("novacron_store_revision", float(state.revision())),
+            ("novacron_store_free_bytes", float(free)),
         ] {
-            out.gauge(name, help, &[("node", &self.node)], value);
+            out.record(name, &[("node", &self.node)], value);
         }
         if is_leader {
             self.write_nodes(&state, out).await;
@@ -71,24 +71,24 @@ impl ClusterSeries {
             let labels = [("node", node.name())];
             let allocated = capacity::allocated(state, node.name());
             let up = flag(is_up(node.status.state));
-            out.gauge("novacron_node_up", "Whether the node renews its lease.", &labels, up);
-            let (help, cpus) = ("CPUs reserved by VMs.", float(allocated.cpu.0) / 1000.0);
-            out.gauge("novacron_scheduler_allocated_cpus", help, &labels, cpus);
-            let (help, memory) = ("Memory reserved by VMs.", float(allocated.memory.0));
-            out.gauge("novacron_scheduler_allocated_memory_bytes", help, &labels, memory);
+            out.record("novacron_node_up", &labels, up);
+            let cpus = float(allocated.cpu.0) / 1000.0;
+            out.record("novacron_scheduler_allocated_cpus", &labels, cpus);
+            let memory = float(allocated.memory.0);
+            out.record("novacron_scheduler_allocated_memory_bytes", &labels, memory);
         }
         let mut voters = self.store.members().await;
         voters.retain(|member| member.voter);
         let reachable = voters.iter().filter(|voter| voter.reachable).count();
         let tolerance = reachable.saturating_sub(voters.len() / 2 + 1);
         let members = object::list::<Member>(state, None).len();
-        for (name, help, value) in [
-            ("novacron_cluster_members", "Members of the cluster.", members),
-            ("novacron_cluster_voters", "Voters of the cluster.", voters.len()),
-            ("novacron_cluster_voters_up", "Voters that the leader reaches.", reachable),
-            ("novacron_cluster_failure_tolerance", "Further voters that may fail.", tolerance),
+        for (name, value) in [
+            ("novacron_cluster_members", members),
+            ("novacron_cluster_voters", voters.len()),
+            ("novacron_cluster_voters_up", reachable),
+            ("novacron_cluster_failure_tolerance", tolerance),
         ] {
-            out.gauge(name, help, &[], count(value));
+            out.record(name, &[], count(value));
         }
     }
 }
@@ -104,8 +104,8 @@ fn count_vms(state: &Snapshot) -> Scrape {
     }
     for ((project, state), vms) in &counts {
         let labels = [("project", project.as_str()), ("state", state.as_str())];
-        out.gauge("novacron_vms", "VMs by project and state.", &labels, count(*vms));
+        out.record("novacron_vms", &labels, count(*vms));
     }
-    out.gauge("novacron_scheduler_pending_vms", "VMs that wait for a node.", &[], count(pending));
+    out.record("novacron_scheduler_pending_vms", &[], count(pending));
     out
 }

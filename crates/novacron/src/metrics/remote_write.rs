@@ -230,15 +230,14 @@ fn relabel(
 impl MetricSource for Writer {
     async fn collect(&self, out: &mut Scrape) {
         let labels = [("node", self.node.as_str())];
-        for (name, help, count) in [
-            ("novacron_remote_write_samples_total", "Samples accepted.", &self.sent),
-            ("novacron_remote_write_rejected_samples_total", "Samples rejected.", &self.rejected),
-            ("novacron_remote_write_retries_total", "Requests that failed.", &self.retries),
+        for (name, count) in [
+            ("novacron_remote_write_samples_total", &self.sent),
+            ("novacron_remote_write_rejected_samples_total", &self.rejected),
+            ("novacron_remote_write_retries_total", &self.retries),
         ] {
-            out.counter(name, help, &labels, float(count.load(Ordering::Relaxed)));
+            out.record(name, &labels, float(count.load(Ordering::Relaxed)));
         }
         let lag = clock::now().since(Time(self.sent_until.load(Ordering::Relaxed))) / 1000;
-        let help = "Age of the last sample that was sent.";
-        out.gauge("novacron_remote_write_lag_seconds", help, &labels, float(lag));
+        out.record("novacron_remote_write_lag_seconds", &labels, float(lag));
     }
 }

@@ -137,19 +137,18 @@ impl Scraper {
         }
         let labels = [("node", self.node.as_str())];
         let took = float(u64::try_from(started.elapsed().as_millis()).unwrap_or(0)) / 1000.0;
-        for (name, help, value) in [
-            ("novacron_tsdb_series", "Series in memory.", float(stats.series as u64)),
-            ("novacron_tsdb_disk_bytes", "Size of the metrics store.", float(stats.disk_bytes)),
-            ("novacron_tsdb_scrape_seconds", "Duration of the last scrape.", took),
-            ("novacron_tsdb_failed_sources", "Sources that did not respond in time.", failed),
+        for (name, value) in [
+            ("novacron_tsdb_series", float(stats.series as u64)),
+            ("novacron_tsdb_disk_bytes", float(stats.disk_bytes)),
+            ("novacron_tsdb_scrape_seconds", took),
+            ("novacron_tsdb_failed_sources", failed),
         ] {
-            scrape.gauge(name, help, &labels, value);
+            scrape.record(name, &labels, value);
         }
-        let (help, dropped) =
-            ("Samples dropped by the series limit.", float(stats.dropped_samples));
-        scrape.counter("novacron_tsdb_dropped_samples_total", help, &labels, dropped);
-        let (help, failed) = ("Scrapes that were kept only in memory.", float(stats.failed_writes));
-        scrape.counter("novacron_tsdb_failed_writes_total", help, &labels, failed);
+        let dropped = float(stats.dropped_samples);
+        scrape.record("novacron_tsdb_dropped_samples_total", &labels, dropped);
+        let failed = float(stats.failed_writes);
+        scrape.record("novacron_tsdb_failed_writes_total", &labels, failed);
         scrape
     }
 

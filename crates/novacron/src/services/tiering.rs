@@ -55,15 +55,13 @@ impl MetricSource for Tiering {
         let time = now();
         for policy in object::list::<TieringPolicy>(&self.store.snapshot(), None) {
             let labels = [("policy", policy.name())];
-            let help = "Bytes that count against the daily budget.";
             let spent = float(policy.status.spent(time).0);
-            out.gauge("novacron_tiering_moved_bytes", help, &labels, spent);
+            out.record("novacron_tiering_moved_bytes", &labels, spent);
             let failed = policy.status.moves.iter().filter(|entry| {
                 entry.state == TieringMoveState::Failed
                     && entry.finished.is_some_and(|end| time < end.plus(DAY))
             });
-            let help = "Moves that failed in the last 24 hours.";
-            out.gauge("novacron_tiering_failed_moves", help, &labels, float(failed.count() as u64));
+            out.record("novacron_tiering_failed_moves", &labels, float(failed.count() as u64));
         }
     }
 }

@@ -34,7 +34,7 @@ pub(super) async fn write_all(node: &Node, out: &mut Scrape) {
             let project = vm.meta.project.as_ref().map_or("", ProjectName::as_str);
             let labels = [("project", project), ("vm", vm.name())];
             let info = [labels[0], labels[1], ("node", node.name())];
-            out.gauge("novacron_vm_info", "The node of a running VM; always 1.", &info, 1.0);
+            out.record("novacron_vm_info", &info, 1.0);
             write_vm(&vm, labels, details, out);
             write_devices(&state, &vm, labels, details, out);
         }
@@ -47,30 +47,25 @@ fn write_vm(vm: &Object<Vm>, labels: [(&str, &str); 2], details: &GuestDetails, 
     let bytes = |size: Option<Bytes>| size.map(|size| float(size.0));
     let mut writer = Writer { out, labels: &labels };
     write_totals(&mut writer, VM_TOTALS, &details.totals);
-    writer.gauge("novacron_vm_cpus", "Number of CPUs.", f64::from(cpus));
-    writer.gauge("novacron_vm_memory_max_bytes", "Total memory.", float(memory.0));
-    writer.gauge("novacron_vm_memory_bytes", "Host memory in use.", bytes(details.totals.memory));
+    writer.record("novacron_vm_cpus", f64::from(cpus));
+    writer.record("novacron_vm_memory_max_bytes", float(memory.0));
+    writer.record("novacron_vm_memory_bytes", bytes(details.totals.memory));
     let guest = details.memory.unwrap_or_default();
-    let help = "Memory that the guest has.";
-    writer.gauge("novacron_vm_guest_memory_total_bytes", help, bytes(guest.total));
-    let help = "Memory that the guest can use without swapping.";
-    writer.gauge("novacron_vm_guest_memory_available_bytes", help, bytes(guest.available));
-    let help = "Memory that the guest has read back from swap.";
-    writer.counter("novacron_vm_guest_swapped_in_bytes_total", help, bytes(guest.swapped_in));
-    let help = "Page faults of the VM's process that waited for the host's disks.";
-    writer.counter("novacron_vm_major_page_faults_total", help, details.major_faults.map(float));
+    writer.record("novacron_vm_guest_memory_total_bytes", bytes(guest.total));
+    writer.record("novacron_vm_guest_memory_available_bytes", bytes(guest.available));
+    writer.record("novacron_vm_guest_swapped_in_bytes_total", bytes(guest.swapped_in));
+    writer.record("novacron_vm_major_page_faults_total", details.major_faults.map(float));
     let total = |time: fn(&DiskDetails) -> Duration| {
         details.disks.iter().map(time).reduce(Duration::saturating_add).map(seconds)
     };
     let (reading, writing) = (total(|disk| disk.read_time), total(|disk| disk.write_time));
-    writer.counter("novacron_vm_disk_read_seconds_total", "Total latency of reads.", reading);
-    writer.counter("novacron_vm_disk_write_seconds_total", "Total latency of writes.", writing);
+    writer.record("novacron_vm_disk_read_seconds_total", reading);
+    writer.record("novacron_vm_disk_write_seconds_total", writing);
     let Some(longest) = details.cpu_waits.iter().max() else { return };
-    let (help, waited) = ("Time that vCPUs waited for a host CPU.", details.cpu_waits.iter().sum());
-    writer.counter("novacron_vm_cpu_steal_seconds_total", help, seconds(waited));
+    let waited = details.cpu_waits.iter().sum();
+    writer.record("novacron_vm_cpu_steal_seconds_total", seconds(waited));
     let labels = [labels[0], labels[1], ("resource", "cpu")];
-    let help = "Time that the most stalled vCPU waited for a host CPU.";
-    out.counter("novacron_vm_pressure_seconds_total", help, &labels, seconds(*longest));
+    out.record("novacron_vm_pressure_seconds_total", &labels, seconds(*longest));
 }
 
 fn write_devices(
@@ -89,7 +84,7 @@ fn write_devices(
         };
         let labels = [project, owner, ("volume", name), ("pool", volume.spec.pool.as_str())];
         let mut writer = Writer { out, labels: &labels };
-        writer.gauge("novacron_volume_size_bytes", "Size of the disk.", float(volume.spec.size.0));
+        writer.record("novacron_volume_size_bytes", float(volume.spec.size.0));
         let serial: String = disk.name.as_str().chars().take(SERIAL_LENGTH).collect();
         if let Some(measured) = details.disks.iter().find(|measured| measured.serial == serial) {
             write_volume(&mut writer, measured);
@@ -110,28 +105,28 @@ fn write_devices(
 }
 
 fn write_volume(writer: &mut Writer<'_>, disk: &DiskDetails) {
-    for (name, help, value) in [
-        ("novacron_volume_read_bytes_total", "Bytes read.", float(disk.counters.read)),
-        ("novacron_volume_written_bytes_total", "Bytes written.", float(disk.counters.written)),
-        ("novacron_volume_reads_total", "Read operations.", float(disk.counters.reads)),
-        ("novacron_volume_writes_total", "Write operations.", float(disk.counters.writes)),
-        ("novacron_volume_flushes_total", "Flush operations.", float(disk.flushes)),
-        ("novacron_volume_read_seconds_total", "Total read latency.", seconds(disk.read_time)),
-        ("novacron_volume_write_seconds_total", "Total write latency.", seconds(disk.write_time)),
-        ("novacron_volume_flush_seconds_total", "Total flush latency.", seconds(disk.flush_time)),
+    for (name, value) in [
+        ("novacron_volume_read_bytes_total", float(disk.counters.read)),
+        ("novacron_volume_written_bytes_total", float(disk.counters.written)),
+        ("novacron_volume_reads_total", float(disk.counters.reads)),
+        ("novacron_volume_writes_total", float(disk.counters.writes)),
+        ("novacron_volume_flushes_total", float(disk.flushes)),
+        ("novacron_volume_read_seconds_total", seconds(disk.read_time)),
+        ("novacron_volume_write_seconds_total", seconds(disk.write_time)),
+        ("novacron_volume_flush_seconds_total", seconds(disk.flush_time)),
     ] {
-        writer.counter(name, help, value);
+        writer.record(name, value);
     }
 }
 
 fn write_nic(writer: &mut Writer<'_>, nic: &NicDetails) {
-    for (name, help, count) in [
-        ("novacron_nic_received_bytes_total", "Bytes received.", nic.bytes.received),
-        ("novacron_nic_sent_bytes_total", "Bytes sent.", nic.bytes.sent),
-        ("novacron_nic_received_packets_total", "Packets received.", nic.packets.received),
-        ("novacron_nic_sent_packets_total", "Packets sent.", nic.packets.sent),
-        ("novacron_nic_dropped_packets_total", "Packets dropped by the tap.", nic.dropped_packets),
+    for (name, count) in [
+        ("novacron_nic_received_bytes_total", nic.bytes.received),
+        ("novacron_nic_sent_bytes_total", nic.bytes.sent),
+        ("novacron_nic_received_packets_total", nic.packets.received),
+        ("novacron_nic_sent_packets_total", nic.packets.sent),
+        ("novacron_nic_dropped_packets_total", nic.dropped_packets),
     ] {
-        writer.counter(name, help, float(count));
+        writer.record(name, float(count));
     }
 }

@@ -47,12 +47,12 @@ impl AgentHandle {
             let proxy = self.node.proxies.lock().get(&balancer.meta.uid).cloned();
             let status = proxy.and_then(|proxy| proxy.latest());
             let is_up = status.is_some() || self.node.config.host.simulated;
-            out.gauge("novacron_lb_up", "Whether the proxy responds.", &labels, f64::from(is_up));
+            out.record("novacron_lb_up", &labels, f64::from(is_up));
             collect_targets(out, &labels, &balancer);
             if let Some(status) = status {
                 let (open, banned) = (status.open_connections, status.bans.len() as u64);
-                out.gauge("novacron_lb_connections", "Open connections.", &labels, float(open));
-                out.gauge("novacron_lb_blocked_sources", "Banned sources.", &labels, float(banned));
+                out.record("novacron_lb_connections", &labels, float(open));
+                out.record("novacron_lb_blocked_sources", &labels, float(banned));
                 collect_counters(out, &labels, &status.counters);
             }
         }
@@ -124,43 +124,42 @@ fn collect_targets(out: &mut Scrape, labels: &Labels<'_>, balancer: &Object<Load
         let labels = with(labels, "backend", backend.name.as_str());
         let own = balancer.status.targets.iter().filter(|it| it.backend == backend.name);
         let healthy = own.clone().filter(|it| it.state == TargetState::Healthy).count() as u64;
-        out.gauge("novacron_lb_targets", "Targets.", &labels, float(own.count() as u64));
-        out.gauge("novacron_lb_healthy_targets", "Healthy targets.", &labels, float(healthy));
+        out.record("novacron_lb_targets", &labels, float(own.count() as u64));
+        out.record("novacron_lb_healthy_targets", &labels, float(healthy));
     }
     if let Some(expiry) = balancer.status.current_report().and_then(|it| it.certificate_expiry) {
         let name = "novacron_lb_certificate_expiry_timestamp_seconds";
         let seconds = float(expiry.since(Time(0)) / 1000);
-        out.gauge(name, "When the first certificate expires.", labels, seconds);
+        out.record(name, labels, seconds);
     }
 }
 
 fn collect_counters(out: &mut Scrape, labels: &Labels<'_>, counters: &Counters) {
-    const DURATION_HELP: &str = "The time from a request's head to the end of its response.";
     let requests = counters.responses.iter().sum();
-    for (name, help, value) in [
-        ("novacron_lb_connections_total", "Accepted connections.", counters.connections),
-        ("novacron_lb_retries_total", "Retried requests and connections.", counters.retries),
-        ("novacron_lb_received_bytes_total", "Bytes from clients.", counters.received_bytes),
-        ("novacron_lb_sent_bytes_total", "Bytes to clients.", counters.sent_bytes),
-        ("novacron_lb_request_duration_seconds_count", DURATION_HELP, requests),
+    for (name, value) in [
+        ("novacron_lb_connections_total", counters.connections),
+        ("novacron_lb_retries_total", counters.retries),
+        ("novacron_lb_received_bytes_total", counters.received_bytes),
+        ("novacron_lb_sent_bytes_total", counters.sent_bytes),
+        ("novacron_lb_request_duration_seconds_count", requests),
     ] {
-        out.counter(name, help, labels, float(value));
+        out.record(name, labels, float(value));
     }
     for (code, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counters.responses) {
         let labels = with(labels, "code", code);
-        out.counter("novacron_lb_requests_total", "Completed requests.", &labels, float(count));
+        out.record("novacron_lb_requests_total", &labels, float(count));
     }
     for (reason, count) in &counters.rejected {
-        let (labels, help) = (with(labels, "reason", reason), "Rejections by the protection.");
-        out.counter("novacron_lb_rejected_total", help, &labels, float(*count));
+        let labels = with(labels, "reason", reason);
+        out.record("novacron_lb_rejected_total", &labels, float(*count));
     }
     let seconds = float(counters.duration_micros) / 1e6;
-    out.counter("novacron_lb_request_duration_seconds_sum", DURATION_HELP, labels, seconds);
+    out.record("novacron_lb_request_duration_seconds_sum", labels, seconds);
     let (name, mut cumulative) = ("novacron_lb_request_duration_seconds_bucket", 0);
     for (bound, count) in DURATION_BUCKETS.into_iter().zip(counters.durations) {
         cumulative += count;
         let bound = (float(bound) / 1e6).to_string();
-        out.counter(name, DURATION_HELP, &with(labels, "le", &bound), float(cumulative));
+        out.record(name, &with(labels, "le", &bound), float(cumulative));
     }
-    out.counter(name, DURATION_HELP, &with(labels, "le", "+Inf"), float(requests));
+    out.record(name, &with(labels, "le", "+Inf"), float(requests));
 }

@@ -20,9 +20,8 @@ pub struct AlertSeries {
 impl MetricSource for AlertSeries {
     async fn collect(&self, out: &mut Scrape) {
         if let Some(expires) = self.certificate_expires {
-            out.gauge(
+            out.record(
                 "novacron_api_certificate_expiry_timestamp_seconds",
-                "When the API's TLS certificate expires.",
                 &[("node", recorder::node())],
                 float(expires.since(Time(0)) / 1000),
             );
@@ -48,7 +47,7 @@ impl MetricSource for AlertSeries {
             *counts.entry(labels).or_default() += 1;
         }
         for (labels, count) in counts {
-            out.gauge("novacron_alerts", "Number of unresolved alerts.", &labels, float(count));
+            out.record("novacron_alerts", &labels, float(count));
         }
     }
 }

@@ -50,18 +50,17 @@ impl MetricSource for CapacityMetrics {
             totals[3] += float(size.memory.0);
         }
         let series = [
-            ("novacron_cluster_allocated_cpus", "CPUs allocated to VMs."),
-            ("novacron_cluster_allocatable_cpus", "CPUs of all nodes, with overcommitment."),
-            ("novacron_cluster_allocated_memory_bytes", "Memory allocated to VMs."),
-            ("novacron_cluster_allocatable_memory_bytes", "Memory that all nodes offer to VMs."),
+            "novacron_cluster_allocated_cpus",
+            "novacron_cluster_allocatable_cpus",
+            "novacron_cluster_allocated_memory_bytes",
+            "novacron_cluster_allocatable_memory_bytes",
         ];
-        for ((name, help), total) in series.into_iter().zip(totals) {
-            out.gauge(name, help, &[], total);
+        for (name, total) in series.into_iter().zip(totals) {
+            out.record(name, &[], total);
         }
         for (name, deadline) in &*self.deadlines.lock().unwrap_or_else(PoisonError::into_inner) {
-            out.gauge(
+            out.record(
                 "novacron_capacity_remaining_seconds",
-                "Forecast time until a resource runs out; absent if that is not expected.",
                 &[("resource", name.as_str())],
                 float(deadline.since(super::now())) / 1000.0,
             );
