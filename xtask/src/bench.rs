@@ -28,6 +28,7 @@ mod migration_estimate;
 mod network;
 mod placement;
 mod plain_qemu;
+mod prefetch;
 mod proxy;
 mod qmp;
 mod raft;
@@ -79,6 +80,9 @@ pub fn run(args: &Args) -> Result<()> {
         snapshot::measure(&mut report)?;
     }
     backup::measure(&mut report, wanted, args.backup_rounds)?;
+    if wanted("prefetch") {
+        prefetch::measure(&mut report, args.backup_rounds)?;
+    }
     if wanted("hotplug") {
         hotplug::measure(&mut report)?;
     }
