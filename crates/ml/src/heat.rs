@@ -1,4 +1,4 @@
-//! Predicts the I/O of volumes in the next steps, with LRU and LFU as baselines.
+//! Predicts the I/O of volumes in the next steps, with the learned model or a simple baseline.
 //!
 //! The prediction is a non-negative sum of simple estimates: averages over several time scales, a
 //! trend, and the same time on earlier days and weeks. The weights are learned online, by
@@ -8,17 +8,21 @@
 //! A burst that the prediction missed may recur at any time, and a tier cannot be refilled in one
 //! step. No prediction is therefore below the volume's average of such bursts.
 
+mod selection;
+
+use crate::tiering::MOVE_COST;
 use crate::{DAY, WEEK};
+use selection::{Observation, Selection};
 
 /// The number of steps that a prediction covers.
 pub const HORIZON: usize = 2;
 /// The number of steps of history that are worth reading: three weeks of hours.
 pub const HISTORY: usize = 504;
-/// The number of scored steps from which the model may replace its baselines.
-pub const WARM_UP: usize = 12;
 
 /// The windows of the moving averages, in steps. The last one is the plain mean.
 const WINDOWS: [f64; 6] = [1.0, 2.0, 4.0, 16.0, 64.0, f64::MAX];
+/// The position in [`WINDOWS`] of the average that is also a baseline.
+const BASELINE_WINDOW: usize = 3;
 const ESTIMATES: usize = WINDOWS.len() + 4;
 /// The shared weights count as this many steps of a volume's own history.
 const PRIOR_STEPS: f64 = 4.0;
@@ -29,13 +33,8 @@ const WEIGHT_MIN: f64 = 0.005;
 /// The I/O above this multiple of its prediction is a burst.
 const BURST_FACTOR: f64 = 2.0;
 const BURST_WINDOW: f64 = 128.0;
-/// A baseline replaces the model if the model's error exceeds this multiple of its own. The errors
-/// ignore moves, and a change of method exchanges much of the fast tier.
-const TOLERANCE: f64 = 1.1;
-const SCORE_DECAY: f64 = 0.98;
-const SCORED_STEPS: usize = 200;
-/// Methods are scored by the I/O outside their top fifth of the volumes.
-const SCORED_SHARE: f64 = 0.2;
+/// The number of latest steps on which the methods are compared.
+pub const SCORED_STEPS: usize = 200;
 
 type Vector = [f64; ESTIMATES];
 
@@ -46,16 +45,29 @@ pub enum Method {
     Lru,
     /// Least frequently used: the mean I/O of all steps.
     Lfu,
+    /// The exponential moving average over 16 steps.
+    Average,
 }
 
 impl Method {
-    pub const ALL: [Self; 3] = [Self::Learned, Self::Lru, Self::Lfu];
+    pub const ALL: [Self; 4] = [Self::Learned, Self::Lru, Self::Lfu, Self::Average];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Learned => "learned",
             Self::Lru => "LRU",
             Self::Lfu => "LFU",
+            Self::Average => "moving average",
+        }
+    }
+
+    /// The number of horizons for which a prediction is expected to hold, and in which a move must
+    /// therefore pay for itself. The planner's heat is the prediction times this.
+    pub fn payback_horizons(self) -> f64 {
+        match self {
+            Self::Lru => 1.0,
+            Self::Learned => 2.0,
+            Self::Lfu | Self::Average => 8.0,
         }
     }
 }
@@ -116,6 +128,8 @@ struct Volume {
     prediction: f64,
     /// The average I/O per step in bursts.
     bursts: f64,
+    /// The operations that a move takes.
+    move_cost: f64,
 }
 
 impl Volume {
@@ -128,6 +142,7 @@ impl Volume {
             Method::Learned => self.prediction.max(self.bursts),
             Method::Lru => self.recency,
             Method::Lfu => self.mean(),
+            Method::Average => self.averages[BASELINE_WINDOW],
         }
     }
 
@@ -193,15 +208,12 @@ fn dot(left: &Vector, right: &Vector) -> f64 {
 pub struct HeatModel {
     volumes: Vec<Volume>,
     shared: Evidence,
-    /// The decayed I/O that each method missed, and that of all volumes.
-    missed: [f64; 3],
-    total: f64,
-    scored_steps: usize,
+    selection: Selection,
 }
 
 impl HeatModel {
-    /// `step` is in milliseconds.
-    pub fn new(volumes: usize, step: i64) -> Self {
+    /// `sizes` has the bytes that a move of each volume copies. `step` is in milliseconds.
+    pub fn new(sizes: &[u64], step: i64) -> Self {
         let volume = Volume {
             age: 0,
             averages: [0.0; WINDOWS.len()],
@@ -214,9 +226,12 @@ impl HeatModel {
             predictions: [([0.0; ESTIMATES], [0.0; ESTIMATES]); HORIZON],
             prediction: 0.0,
             bursts: 0.0,
+            move_cost: 0.0,
         };
-        let volumes = vec![volume; volumes];
-        Self { volumes, shared: Evidence::default(), missed: [0.0; 3], total: 0.0, scored_steps: 0 }
+        let with_size =
+            |bytes: &u64| Volume { move_cost: *bytes as f64 * MOVE_COST, ..volume.clone() };
+        let volumes = sizes.iter().map(with_size).collect();
+        Self { volumes, shared: Evidence::default(), selection: Selection::new(sizes.len()) }
     }
 
     /// Adds one step: the operations of each volume, or NaN for one that does not exist yet.
@@ -253,45 +268,32 @@ impl HeatModel {
     }
 
     fn score(&mut self, counts: &[f64]) {
-        let known = || self.volumes.iter().zip(counts).filter(|(volume, _)| volume.age > 0);
-        let total: f64 = known().map(|(_, count)| usable(*count)).sum();
-        if total <= 0.0 {
-            return;
-        }
-        let mut ranked = Vec::new();
-        for method in Method::ALL {
-            ranked.clear();
-            ranked.extend(known().map(|(volume, count)| (volume.value(method), usable(*count))));
-            let last_fast = ((ranked.len() - 1) as f64 * SCORED_SHARE) as usize;
-            let (_, _, slow) = ranked.select_nth_unstable_by(last_fast, |a, b| b.0.total_cmp(&a.0));
-            let missed = &mut self.missed[method as usize];
-            *missed = *missed * SCORE_DECAY + slow.iter().map(|(_, count)| count).sum::<f64>();
-        }
-        self.total = self.total * SCORE_DECAY + total;
-        self.scored_steps += 1;
+        let steps = Method::ALL.map(|method| HORIZON as f64 * method.payback_horizons());
+        let volumes = self.volumes.iter().zip(counts).enumerate();
+        let known = volumes.filter(|(_, (volume, _))| volume.age > 0);
+        let observations = known.map(|(index, (volume, count))| Observation {
+            volume: index,
+            heat: Method::ALL.map(|method| volume.value(method) * steps[method as usize]),
+            operations: usable(*count),
+            move_cost: volume.move_cost,
+        });
+        self.selection.score(&observations.collect::<Vec<_>>());
     }
 
-    /// The share of recent I/O that fell outside the method's top fifth of the volumes. `None`
-    /// until [`WARM_UP`] steps had I/O.
+    /// The recent I/O outside a fast tier that the method manages, and that of its moves, as a
+    /// share of all I/O. `None` until enough steps had I/O.
     pub fn error(&self, method: Method) -> Option<f64> {
-        (self.scored_steps >= WARM_UP).then(|| self.missed[method as usize] / self.total)
+        self.selection.error(method)
     }
 
-    /// The baseline with the smaller error.
+    /// The baseline with the smallest error.
     pub fn baseline(&self) -> Method {
-        let missed = |method: Method| self.missed[method as usize];
-        if missed(Method::Lru) < missed(Method::Lfu) { Method::Lru } else { Method::Lfu }
+        self.selection.baseline()
     }
 
-    /// The learned model, unless it has too little data, or a baseline or chance is clearly better.
+    /// The method to plan with: LFU at first, and then the last one that had a clear lead.
     pub fn method(&self) -> Method {
-        let of_chance = 1.0 - SCORED_SHARE;
-        match self.error(Method::Learned).zip(self.error(self.baseline())) {
-            Some((learned, baseline)) if learned <= TOLERANCE * baseline.min(of_chance) => {
-                Method::Learned
-            }
-            _ => self.baseline(),
-        }
+        self.selection.method()
     }
 
     /// The operations of each volume in the next [`HORIZON`] steps together.

@@ -5,7 +5,7 @@
 /// The cost of a move in operations per byte: one read and one write for each MiB.
 pub const MOVE_COST: f64 = 2.0 / 1_048_576.0;
 /// A volume displaces others only if it is this much busier than they are together.
-const MARGIN: f64 = 1.3;
+pub(crate) const MARGIN: f64 = 1.3;
 /// The number of volumes that one promotion considers displacing.
 const DISPLACED_MAX: usize = 64;
 
@@ -193,7 +193,8 @@ impl Planner<'_> {
         let (bytes, store) = (self.volumes[step.volume].bytes as i64, self.stores[step.to]);
         // A store between its watermarks may exchange volumes, but may not fill further.
         let floor = store.below_low.min(0).max(store.below_low - store.below_high);
-        let residents = self.residents[step.to].iter().rev().filter(|it| !self.is_moved[**it]);
+        let residents =
+            self.residents[step.to].iter().rev().filter(|index| !self.is_moved[**index]);
         let residents: Vec<usize> = residents.take(DISPLACED_MAX).copied().collect();
         for index in residents {
             if self.stores[step.to].below_low - bytes >= floor {

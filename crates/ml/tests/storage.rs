@@ -1,10 +1,10 @@
 //! The heat model, the tiering planner and the prefetcher.
 
-use novacron_ml::HOUR;
 use novacron_ml::heat::{HeatModel, Method};
 use novacron_ml::prefetch::{BLOCK_SIZE, Prefetcher};
 use novacron_ml::synthetic::Random;
 use novacron_ml::tiering::{Budget, Cause, Move, Rule, Store, Volume, plan};
+use novacron_ml::{HOUR, MINUTE};
 
 const MIB: u64 = 1 << 20;
 const UNLIMITED: Budget = Budget { bytes: u64::MAX, moves: usize::MAX };
@@ -24,20 +24,48 @@ fn two_tiers(hot: Store, volumes: &[Volume]) -> Vec<(usize, Cause)> {
 
 #[test]
 fn a_nightly_job_is_predicted_before_it_starts() {
-    let mut model = HeatModel::new(2, HOUR);
+    let mut model = HeatModel::new(&[100 * MIB; 2], HOUR);
     for hour in 0..7 * 24 + 2 {
         model.observe(&[if (2..5).contains(&(hour % 24)) { 5000.0 } else { 0.0 }, 1000.0]);
         let heat = model.predict(model.method());
         assert!(hour < 96 || hour % 24 != 12 || heat[0] < heat[1], "{heat:?} at noon");
     }
     assert_eq!(model.method(), Method::Learned);
-    let [learned, lru, lfu] = Method::ALL.map(|method| model.predict(method));
+    let [learned, lru, lfu, _] = Method::ALL.map(|method| model.predict(method));
     assert!(learned[0] > 3.0 * learned[1] && lru[0] < lru[1] && lfu[0] < lfu[1], "{learned:?}");
 }
 
 #[test]
+fn the_model_is_not_used_if_its_moves_cost_more_than_they_gain() {
+    let method_at = |bytes: u64| {
+        let mut model = HeatModel::new(&[bytes; 2], HOUR);
+        for hour in 0..14 * 24 {
+            model.observe(&[if (2..5).contains(&(hour % 24)) { 5000.0 } else { 0.0 }, 1000.0]);
+        }
+        model.method()
+    };
+    assert_eq!(method_at(10 * MIB), Method::Learned);
+    assert_ne!(method_at(100_000 * MIB), Method::Learned);
+}
+
+#[test]
+fn the_moving_average_is_the_best_baseline_for_a_noisy_load_that_shifts() {
+    let mut model = HeatModel::new(&[100 * MIB; 50], MINUTE);
+    let mut random = Random::new(11);
+    for step in 0..400 {
+        let mut count = |volume: usize| {
+            let share_of_steps = if volume / 10 == step / 80 { 0.5 } else { 0.1 };
+            if random.chance(share_of_steps) { 1000.0 } else { 0.0 }
+        };
+        model.observe(&(0..50).map(&mut count).collect::<Vec<_>>());
+    }
+    assert_eq!(model.baseline(), Method::Average);
+    assert_ne!(model.method(), Method::Lfu);
+}
+
+#[test]
 fn a_baseline_is_used_without_data_and_bad_counts_do_no_harm() {
-    let mut model = HeatModel::new(4, HOUR);
+    let mut model = HeatModel::new(&[100 * MIB; 4], HOUR);
     for _ in 0..5 {
         model.observe(&[f64::NAN, f64::INFINITY, -1.0, 1e300]);
     }
@@ -47,7 +75,7 @@ fn a_baseline_is_used_without_data_and_bad_counts_do_no_harm() {
 
 #[test]
 fn an_unforeseen_burst_outweighs_light_steady_io_for_a_while() {
-    let mut model = HeatModel::new(2, HOUR);
+    let mut model = HeatModel::new(&[100 * MIB; 2], HOUR);
     for hour in 0..140 {
         model.observe(&[if hour == 100 { 1e6 } else { 0.0 }, 1000.0]);
     }
@@ -57,14 +85,16 @@ fn an_unforeseen_burst_outweighs_light_steady_io_for_a_while() {
 
 #[test]
 fn a_load_that_flips_every_hour_causes_no_thrashing() {
-    let (mut model, mut random) = (HeatModel::new(2, HOUR), Random::new(3));
+    let (mut model, mut random) = (HeatModel::new(&[100 * MIB; 2], HOUR), Random::new(3));
     let (mut hot, mut exchanges) = (0, 0);
     for hour in 0..14 * 24 {
         let mut counts = [0.0; 2];
         counts[hour % 2] = 100_000.0 * random.between(0.9, 1.1);
         model.observe(&counts);
         let heat = model.predict(model.method());
-        let volumes = [0, 1].map(|index| volume(100, heat[index], usize::from(index != hot)));
+        let payback = model.method().payback_horizons();
+        let volumes =
+            [0, 1].map(|index| volume(100, heat[index] * payback, usize::from(index != hot)));
         if !two_tiers(store(0, 0, 0), &volumes).is_empty() {
             (hot, exchanges) = (1 - hot, exchanges + 1);
         }

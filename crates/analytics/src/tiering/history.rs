@@ -7,6 +7,7 @@ use novacron_model::monitoring::query::MetricsQuery;
 use novacron_model::{Object, Result, Seconds, Time, Volume};
 use tokio::sync::Mutex;
 
+use super::inventory::size_of_volume;
 use crate::queries::{History, Range, label};
 
 /// The number of step lengths that are cached at once.
@@ -36,6 +37,8 @@ pub(super) struct IoHistory {
     pub first: Vec<usize>,
     /// The time since which each volume is known to have had no I/O.
     pub idle_since: Vec<Time>,
+    /// The bytes that a move of each volume copies.
+    sizes: Vec<u64>,
 }
 
 fn millis(step: Seconds) -> i64 {
@@ -92,7 +95,8 @@ impl Window {
     fn select(&self, volumes: &[&Object<Volume>], step: Seconds) -> IoHistory {
         let end = Time(self.last * millis(step));
         let (counts, first, idle_since) = Default::default();
-        let mut history = IoHistory { step, end, counts, first, idle_since };
+        let sizes = volumes.iter().map(|volume| size_of_volume(volume).0).collect();
+        let mut history = IoHistory { step, end, counts, first, idle_since, sizes };
         for (index, volume) in volumes.iter().enumerate() {
             let age = (self.last - volume.meta.created.0 / millis(step)).clamp(0, HISTORY as i64);
             let first = HISTORY - age as usize;
@@ -187,7 +191,7 @@ impl IoHistory {
     }
 
     pub fn model(&self) -> HeatModel {
-        let mut model = HeatModel::new(self.counts.len(), millis(self.step));
+        let mut model = HeatModel::new(&self.sizes, millis(self.step));
         let mut row = Vec::new();
         for position in self.first.iter().copied().min().unwrap_or(HISTORY)..HISTORY {
             row.clear();

@@ -130,7 +130,8 @@ impl Planning<'_> {
             if rule == Rule::Idle {
                 self.heat[index] = self.idle_heat[index];
             }
-            let (bytes, heat) = (size_of_volume(volume).0, self.heat[index]);
+            let bytes = size_of_volume(volume).0;
+            let heat = self.heat[index] * self.method.payback_horizons();
             items.push(planner::Volume { bytes, heat, store, reach, rule });
             indexes.push(index);
         }

@@ -1,7 +1,8 @@
 //! Benchmarks of storage tiering and prefetching. The argument selects them by part of their name.
 //!
 //! They learn from the first half of each trace and score the second. With `--tune` as the second
-//! argument they see only the first half, other seeds and the first two boots; only those results may choose parameters.
+//! argument they see only the first half, other seeds, other disks and the first two boots; only
+//! those results may choose parameters.
 
 // Counts and offsets in a benchmark are small.
 #![allow(
@@ -11,6 +12,7 @@
     clippy::cast_sign_loss
 )]
 
+mod placement;
 mod prefetch;
 mod tiering;
 mod traces;
@@ -28,6 +30,9 @@ fn main() -> Result<()> {
     };
     if is_selected("tiering-traces") {
         tiering::on_traces(&traces::public(is_tuning)?, is_tuning);
+    }
+    if is_selected("tiering-disks") {
+        tiering::on_disks(&traces::disk_counts(is_tuning)?);
     }
     if is_selected("tiering-seasonal") {
         tiering::on_seasons(is_tuning);

@@ -1,22 +1,25 @@
-//! The share of I/O that a fast tier serves, and the time that planning takes.
+//! The share of I/O that a fast tier serves after the cost of its moves, and the time of planning.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use novacron_ml::heat::{HISTORY, HeatModel, Method};
+use novacron_ml::heat::{HISTORY, HeatModel, Method, SCORED_STEPS};
 use novacron_ml::synthetic::Random;
-use novacron_ml::tiering::{Budget, Rule, Store, Volume, plan};
+use novacron_ml::tiering::{Budget, Rule, Volume, plan};
 use novacron_ml::{HOUR, MINUTE};
 
+use crate::placement::{Load, Outcome, Replay, store};
 use crate::traces::Trace;
 
 /// The size of the regions that stand for volumes.
 const REGION: u64 = 4 << 20;
-const HEADER: &str = "| workload | fast tier | product | LRU | LFU | known rates | perfect forecast | \
-                      ratio | promotions: product, LRU, LFU |\n|---|---|---|---|---|---|---|---|---|";
-
-/// The operations by step and volume.
-type Load = Vec<Vec<f64>>;
+/// The size of a generated volume, whose level is about 1,000 operations per hour.
+const GENERATED_VOLUME: u64 = 64 << 20;
+/// The size that is assumed for each whole disk.
+const DISK: u64 = 10 << 30;
+const HEADER: &str = "| workload | fast tier | product | LRU | LFU | moving average | learned | \
+                      ratio | moves: product, best baseline |\n\
+                      |---|---|---|---|---|---|---|---|---|";
 
 pub fn on_traces(traces: &[Trace], is_tuning: bool) {
     println!("{HEADER}");
@@ -31,11 +34,20 @@ pub fn on_traces(traces: &[Trace], is_tuning: bool) {
             load[trace.step_of(request)][regions[&(request.offset / REGION)]] += 1.0;
         }
         // Only the trace of one week has steps of about an hour.
-        compare(trace.name, &load, if trace.name.ends_with("w106") { HOUR } else { MINUTE }, None);
+        let step = if trace.name.ends_with("w106") { HOUR } else { MINUTE };
+        compare(trace.name, &load, step, REGION);
         if is_tuning && trace.name.ends_with("2h") {
             // This half has a single burst, so only a repetition shows what is learned from it.
-            compare("the same, repeated", &[&load[..], &load[10..]].concat(), MINUTE, None);
+            compare("the same, repeated", &[&load[..], &load[10..]].concat(), MINUTE, REGION);
         }
+    }
+}
+
+/// Each disk is one volume.
+pub fn on_disks(load: &Load) {
+    if !load.is_empty() {
+        println!("{HEADER}");
+        compare("cloudphysics-disks", load, HOUR, DISK);
     }
 }
 
@@ -44,22 +56,16 @@ pub fn on_seasons(is_tuning: bool) {
     let loads = [("daily", 1, 10.0), ("weekly", 7, 70.0), ("weekly, light jobs", 7, 10.0)];
     for (name, days, job) in loads {
         let mut random = Random::new(if is_tuning { 0 } else { 1000 } + days as u64);
-        let (load, rates) = seasonal(&mut random, 400, 4 * 168, (days, job));
-        compare(name, &load, HOUR, Some(&rates));
+        let load = seasonal(&mut random, 400, 4 * 168, (days, job));
+        compare(name, &load, HOUR, GENERATED_VOLUME);
     }
 }
 
 /// Equal numbers of steady volumes, volumes that are busy for nine hours, volumes with a job of two
 /// to four hours, and volumes with random bursts. In a period of `days`, the nine hours recur on up
-/// to five days and the job on one, at `job` times the volume's level. Also returns the rates
-/// without the noise and the times of the bursts: all that a forecast could know.
-fn seasonal(
-    random: &mut Random,
-    volumes: usize,
-    steps: usize,
-    (days, job): (usize, f64),
-) -> (Load, Load) {
-    let (mut load, mut rates) = (vec![Vec::new(); steps], vec![Vec::new(); steps]);
+/// to five days and the job on one, at `job` times the volume's level.
+fn seasonal(random: &mut Random, volumes: usize, steps: usize, (days, job): (usize, f64)) -> Load {
+    let mut load = vec![Vec::new(); steps];
     for volume in 0..volumes {
         let level = 1000.0 * random.normal().exp();
         let (start, job_hours) = (random.index(168), 2 + random.index(3));
@@ -72,113 +78,68 @@ fn seasonal(
                 3 if random.chance(0.03) => 3.0,
                 _ => 0.02,
             };
-            rates[step]
-                .push(level * if volume % 4 == 3 { 0.03 * 3.0 + 0.97 * 0.02 } else { factor });
             counts.push((level * factor * (0.3 * random.normal()).exp()).floor());
         }
     }
-    (load, rates)
+    load
 }
 
-fn compare(name: &str, load: &Load, step: i64, rates: Option<&Load>) {
-    let mut model = HeatModel::new(load[0].len(), step);
-    let mut forecasts: [Load; 3] = Default::default();
-    for counts in load {
-        model.observe(counts);
-        for (all, method) in forecasts.iter_mut().zip([model.method(), Method::Lru, Method::Lfu]) {
-            all.push(model.predict(method));
-        }
-    }
-    for percent in [10, 20] {
-        let capacity = load[0].len() * percent / 100;
-        let product = with_planner(load, &forecasts[0], capacity);
-        let [lru, lfu] = [1, 2].map(|method| with_ranking(load, &forecasts[method], capacity));
-        let perfect = with_ranking(load, &load[1..], capacity).0;
-        let known = rates.map(|rates| with_ranking(load, &rates[1..], capacity).0);
-        let shares = [Some(product.0), Some(lru.0), Some(lfu.0), known, Some(perfect)];
-        let shares = shares.map(|share| share.map_or(String::new(), |it| format!("{it:.3}")));
-        let (shares, ratio) = (shares.join(" | "), product.0 / lru.0.max(lfu.0));
-        let moves = format!("{}, {}, {}", product.1, lru.1, lfu.1);
-        println!("| {name} | {percent} % | {shares} | {ratio:.2} | {moves} |");
-    }
-}
-
-/// Returns the share of I/O on the fast tier and the promotions, both in the second half. `place`
-/// changes the fast volumes after a step.
-fn replay(load: &Load, mut place: impl FnMut(usize, &mut [bool])) -> (f64, usize) {
-    let (mut is_fast, mut served, mut total) = (vec![false; load[0].len()], 0.0, 0.0);
-    let mut promotions = 0;
-    for (step, counts) in load.iter().enumerate().skip(1) {
-        let before = is_fast.clone();
-        place(step - 1, &mut is_fast);
-        for (volume, count) in counts.iter().enumerate().filter(|_| step >= load.len() / 2) {
-            total += count;
-            served += if is_fast[volume] { *count } else { 0.0 };
-            promotions += usize::from(is_fast[volume] && !before[volume]);
-        }
-    }
-    (served / total, promotions)
-}
-
-/// Every method may move the same bytes in a step: enough to exchange a quarter of the fast tier.
-fn moves_per_step(capacity: usize) -> usize {
-    2 * (capacity / 4).max(1)
-}
-
-fn with_planner(load: &Load, forecasts: &Load, capacity: usize) -> (f64, usize) {
-    replay(load, |step, is_fast| {
-        let free = (capacity - is_fast.iter().filter(|it| **it).count()) as i64;
-        let stores = [(0, free), (1, 1 << 40)].map(|(tier, free)| store(tier, free));
-        // The score ignores the I/O of moves, so each volume counts as one byte.
-        let volume = |(heat, is_fast): (&f64, &bool)| Volume {
-            bytes: 1,
-            heat: *heat,
-            store: usize::from(!is_fast),
-            reach: 0,
-            rule: Rule::Movable,
-        };
-        let volumes: Vec<Volume> = forecasts[step].iter().zip(&*is_fast).map(volume).collect();
-        let budget = Budget { bytes: moves_per_step(capacity) as u64, moves: usize::MAX };
-        for planned in plan(&stores, &[vec![0, 1]], &volumes, budget) {
-            is_fast[planned.volume] = planned.to == 0;
-        }
-    })
-}
-
-fn store(tier: u8, free: i64) -> Store {
-    Store { tier, below_low: free, below_high: free }
-}
-
-/// Keeps the volumes with the highest values on the fast tier, as far as the budget allows.
-fn with_ranking(load: &Load, values: &[Vec<f64>], capacity: usize) -> (f64, usize) {
-    replay(load, |step, is_fast| {
-        let values = &values[step];
-        let mut order: Vec<usize> = (0..values.len()).collect();
-        order.sort_by(|a, b| values[*b].total_cmp(&values[*a]));
-        let (mut fast, slow): (Vec<usize>, Vec<usize>) = order.iter().partition(|it| is_fast[**it]);
-        let (mut free, mut budget) = (capacity - fast.len(), moves_per_step(capacity));
-        for volume in slow.into_iter().filter(|volume| values[*volume] > 0.0) {
-            if free > 0 && budget > 0 {
-                (free, budget) = (free - 1, budget - 1);
-            } else if let Some(last) = fast.pop().filter(|last| values[*last] < values[volume])
-                && budget >= 2
-            {
-                (is_fast[last], budget) = (false, budget - 2);
-            } else {
-                break;
+/// The heat that the planner gets after each step: from the chosen method, and from each method.
+/// As in the leader, each plan has a new model that learns from the last [`HISTORY`] steps.
+fn forecast(load: &Load, step: i64, bytes: u64) -> (Load, [Load; 4]) {
+    let sizes = vec![bytes; load[0].len()];
+    let mut model = HeatModel::new(&sizes, step);
+    let mut chosen = Load::new();
+    let mut by_method: [Load; 4] = Default::default();
+    for end in 1..=load.len() {
+        // While every step is scored, the last model needs only the new step to equal a new one.
+        if end <= SCORED_STEPS {
+            model.observe(&load[end - 1]);
+        } else {
+            model = HeatModel::new(&sizes, step);
+            for index in end.saturating_sub(HISTORY)..end {
+                model.replay(HISTORY + index - end, &load[index]);
             }
-            is_fast[volume] = true;
         }
-    })
+        let heat = |method: Method| -> Vec<f64> {
+            model.predict(method).iter().map(|heat| heat * method.payback_horizons()).collect()
+        };
+        chosen.push(heat(model.method()));
+        for method in Method::ALL {
+            by_method[method as usize].push(heat(method));
+        }
+    }
+    (chosen, by_method)
+}
+
+/// A baseline counts with the better of two placements: the planner's, and a plain ranking.
+fn compare(name: &str, load: &Load, step: i64, bytes: u64) {
+    let (chosen, by_method) = forecast(load, step, bytes);
+    let better = |a: Outcome, b: Outcome| if b.net_share > a.net_share { b } else { a };
+    for percent in [10, 20] {
+        let replay = Replay { load, bytes, capacity: load[0].len() * percent / 100 };
+        let product = replay.with_planner(&chosen);
+        let learned = replay.with_planner(&by_method[Method::Learned as usize]);
+        let [lru, lfu, average] = [Method::Lru, Method::Lfu, Method::Average].map(|method| {
+            let heat = &by_method[method as usize];
+            better(replay.with_planner(heat), replay.with_ranking(heat))
+        });
+        let best = better(better(lru, lfu), average);
+        let outcomes = [product, lru, lfu, average, learned];
+        let shares = outcomes.map(|outcome| format!("{:.3}", outcome.net_share)).join(" | ");
+        let ratio = product.net_share / best.net_share;
+        let moves = format!("{}, {}", product.moves, best.moves);
+        println!("| {name} | {percent} % | {shares} | {ratio:.3} | {moves} |");
+    }
 }
 
 pub fn cost() {
     println!("| volumes | learning from {HISTORY} steps | planning | moves |\n|---|---|---|---|");
     for count in [1000, 10_000] {
         let mut random = Random::new(7);
-        let (load, _) = seasonal(&mut random, count, HISTORY, (7, 70.0));
+        let load = seasonal(&mut random, count, HISTORY, (7, 70.0));
         let start = Instant::now();
-        let mut model = HeatModel::new(count, HOUR);
+        let mut model = HeatModel::new(&vec![GENERATED_VOLUME; count], HOUR);
         for (position, counts) in load.iter().enumerate() {
             model.replay(position, counts);
         }

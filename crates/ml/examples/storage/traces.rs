@@ -104,3 +104,34 @@ pub fn boots(is_tuning: bool) -> Result<Vec<Vec<Request>>> {
     };
     (1..=if is_tuning { 2 } else { 3 }).map(read).collect()
 }
+
+/// The requests by hour and disk, from the counts per half hour in `NOVACRON_DISK_COUNTS`. The
+/// disks with odd numbers are for tuning, and the others for scoring.
+pub fn disk_counts(is_tuning: bool) -> Result<Vec<Vec<f64>>> {
+    /// Six days, which most of the disks cover.
+    const HOURS: usize = 144;
+    const HOUR_MICROS: u64 = 3_600_000_000;
+    let Some(directory) = std::env::var_os("NOVACRON_DISK_COUNTS").map(PathBuf::from) else {
+        println!("skipped: set NOVACRON_DISK_COUNTS as docs/tiering.md describes");
+        return Ok(Vec::new());
+    };
+    let mut load = vec![Vec::new(); HOURS];
+    for disk in (if is_tuning { 1 } else { 2 }..=106).step_by(2) {
+        let path = directory.join(format!("w{disk:02}/block_snapshots/block_snap_w{disk:02}.csv"));
+        let text = std::fs::read_to_string(&path)
+            .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let mut counts = [0.0; HOURS];
+        for line in text.lines().skip(1) {
+            let [_, end, requests, ..] = line.split(',').collect::<Vec<_>>()[..] else {
+                return Err(format!("{line:?} has no count of requests").into());
+            };
+            if let Some(count) = counts.get_mut((end.parse::<u64>()? / HOUR_MICROS) as usize) {
+                *count += requests.parse::<f64>()?;
+            }
+        }
+        for (hour, count) in load.iter_mut().zip(counts) {
+            hour.push(count);
+        }
+    }
+    Ok(load)
+}
