@@ -97,8 +97,9 @@ fn forecast(load: &Load, step: i64, bytes: u64) -> (Load, [Load; 4]) {
             model.observe(&load[end - 1]);
         } else {
             model = HeatModel::new(&sizes, step);
-            for index in end.saturating_sub(HISTORY)..end {
-                model.replay(HISTORY + index - end, &load[index]);
+            let history = &load[end.saturating_sub(HISTORY)..end];
+            for (position, counts) in (HISTORY - history.len()..).zip(history) {
+                model.replay(position, counts);
             }
         }
         let heat = |method: Method| -> Vec<f64> {
