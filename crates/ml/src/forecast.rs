@@ -1,19 +1,28 @@
 //! Forecasts with prediction intervals.
 //!
-//! About thirty simple predictors (recent levels, trends, seasonal profiles) each forecast the
-//! series from many past origins. For each of a few horizons, the ensemble is the weighted mean of
-//! predictors that had the lowest absolute error. Fitted on the earlier origins, it is compared
-//! on the later ones with the naive and seasonal-naive baselines, which take over if it is worse.
+//! Simple predictors (recent levels, trends, seasonal profiles) each forecast the series from many
+//! past origins. A small network, which was trained on many other series, reads how well each did
+//! and how they disagree now, and gives each its share of the forecast. This ensemble is replayed
+//! from the same origins, which calibrates the intervals and compares it with the naive and
+//! seasonal-naive baselines. They take over if it is clearly worse.
 
 mod backtest;
+mod features;
+mod intervals;
+mod network;
 mod predictors;
+mod records;
 pub(crate) mod seasons;
-mod shifts;
+pub mod training;
+mod windows;
 
 use crate::series::Grid;
 use crate::{DAY, Error, HOUR, Sample, WEEK, stats};
-use backtest::{Fit, Table};
-use predictors::Predictors;
+use backtest::{Fit, TRIALS_MIN};
+use features::Evidence;
+use network::Network;
+use predictors::{NAIVE, Predictors, Row, SeasonSteps};
+use records::Record;
 
 /// The largest horizon in steps.
 pub const HORIZON_MAX: usize = 10_000;
@@ -60,16 +69,16 @@ impl Options {
         Err(Error::InvalidOption(problem))
     }
 
-    /// The lengths of the seasons in steps, shortest first, and that of the main season.
-    fn season_steps(&self) -> (Vec<usize>, Option<usize>) {
+    fn season_steps(&self) -> SeasonSteps {
         let steps = |length: i64| (length as f64 / self.step as f64).round() as usize;
-        match self.seasons {
-            Seasons::None => (Vec::new(), None),
-            Seasons::Fixed(length) => (vec![steps(length)], Some(steps(length))),
-            Seasons::Auto => {
-                let all = [HOUR, DAY, WEEK].map(steps).into_iter().filter(|steps| *steps >= 4);
-                (all.collect(), [DAY, WEEK].map(steps).into_iter().find(|steps| *steps >= 4))
+        let automatic = [HOUR, DAY, WEEK].map(|length| Some(steps(length)).filter(|n| *n >= 4));
+        match (self.seasons, automatic) {
+            (Seasons::None, _) => SeasonSteps::default(),
+            (Seasons::Fixed(length), _) => {
+                SeasonSteps { main: Some(steps(length)), ..SeasonSteps::default() }
             }
+            (Seasons::Auto, [_, None, week]) => SeasonSteps { main: week, ..Default::default() },
+            (Seasons::Auto, [short, main, long]) => SeasonSteps { short, main, long },
         }
     }
 }
@@ -105,7 +114,7 @@ pub struct Point {
 /// Mean absolute errors on the latest third of the history, averaged over the horizon.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Backtest {
-    /// The error of the ensemble, fitted on earlier data only.
+    /// The error of the ensemble, which saw only the data up to each origin.
     pub error: f64,
     /// The better baseline at the end of the horizon. The error is that of the better one at each
     /// step.
@@ -128,32 +137,39 @@ pub struct Forecast {
 
 /// Forecasts `samples`, which may be unsorted and irregular. Non-finite values count as gaps.
 pub fn forecast(samples: &[Sample], options: &Options) -> Result<Forecast, Error> {
+    forecast_with(Network::built_in(), samples, options)
+}
+
+fn forecast_with(
+    network: &Network,
+    samples: &[Sample],
+    options: &Options,
+) -> Result<Forecast, Error> {
     options.validate()?;
-    let (seasons, main_season) = options.season_steps();
-    let mut grid = Grid::new(samples, options.step, main_season)?;
-    if let Some(cycle) = main_season {
-        shifts::remove(&mut grid.values, cycle);
-    }
-    let predictors = Predictors::new(&grid.values, &seasons, main_season);
-    let tables = Table::for_horizon(&grid, &predictors, options.horizon);
-    let (model, backtest, fits) = backtest::choose(&tables, &predictors, options.level);
+    let seasons = options.season_steps();
+    let grid = Grid::new(samples, options.step, seasons.main)?;
+    let predictors = Predictors::new(&grid.values, seasons);
     let floor = if predictors.non_negative { 0.0 } else { f64::NEG_INFINITY };
-    let mut row = Vec::new();
+    let evidence = Evidence::new(predictors, &grid.observed, options.horizon);
+    let records = evidence.records.iter().take_while(|record| record.trials.len() >= TRIALS_MIN);
+    let fits: Vec<Fit> =
+        records.map(|record| Fit::new(&evidence, network, record, options.level)).collect();
+    let (model, backtest) = backtest::summarize(&fits);
     let mut points = Vec::with_capacity(options.horizon);
     let short_history = fits.is_empty().then(|| random_walk_margin(&grid, options.level));
     for ahead in 1..=options.horizon {
-        row.clear();
-        predictors.predict(grid.values.len() - 1, ahead, &mut row);
+        let row = evidence.predictors.predict(grid.values.len() - 1, ahead);
         let [lower, value, upper] = match short_history {
-            Some(margin) => [-margin, 0.0, margin].map(|m| row[0] + m * (ahead as f64).sqrt()),
-            None => interpolate(&fits, ahead, &row),
+            Some(margin) => [-margin, 0.0, margin]
+                .map(|margin| row.values[NAIVE] + margin * (ahead as f64).sqrt()),
+            None => interpolate(&evidence.records[..fits.len()], &fits, ahead, &row),
         }
         .map(|value| value.max(floor));
         // Rounding can swap a bound with the value.
         let (lower, upper) = (lower.min(value), upper.max(value));
         points.push(Point { time: grid.end + ahead as i64 * options.step, value, lower, upper });
     }
-    let found = seasons::detect(&grid, &seasons);
+    let found = seasons::detect(&grid, &seasons.all());
     let seasons = found.iter().map(|steps| *steps as i64 * options.step).collect();
     Ok(Forecast { points, model, seasons, backtest })
 }
@@ -166,20 +182,23 @@ fn random_walk_margin(grid: &Grid, level: f64) -> f64 {
     (stats::mean(&squares) / (1.0 - level)).sqrt()
 }
 
+/// The positions of the records on both sides of `ahead`, and the weight of the second.
+fn neighbours(records: &[Record], ahead: usize) -> (usize, usize, f64) {
+    let before = records.partition_point(|record| record.horizon <= ahead).saturating_sub(1);
+    let Some(after) = records.get(before + 1) else { return (before, before, 0.0) };
+    let distance = |horizon: usize| (horizon as f64 / records[before].horizon as f64).ln();
+    (before, before + 1, distance(ahead) / distance(after.horizon))
+}
+
 /// Blends the fits on both sides of `ahead`. Beyond the last one, the interval widens like that of
 /// a random walk.
-fn interpolate(fits: &[Fit], ahead: usize, row: &[f64]) -> [f64; 3] {
-    let next = fits.partition_point(|fit| fit.horizon < ahead);
-    let before = &fits[next.saturating_sub(1)];
-    let [lower, value, upper] = before.predict(row);
-    let ratio = ahead as f64 / before.horizon as f64;
-    match fits.get(next) {
-        Some(_) if next == 0 => [lower, value, upper],
-        Some(after) => {
-            let share = ratio.ln() / (after.horizon as f64 / before.horizon as f64).ln();
-            let (from, to) = ([lower, value, upper], after.predict(row));
-            [0, 1, 2].map(|index| from[index] + (to[index] - from[index]) * share)
-        }
-        None => [lower, value, upper].map(|bound| value + (bound - value) * ratio.sqrt()),
+fn interpolate(records: &[Record], fits: &[Fit], ahead: usize, row: &Row) -> [f64; 3] {
+    let (before, after, share) = neighbours(records, ahead);
+    let from = fits[before].predict(ahead, row);
+    if before == after {
+        let widening = (ahead as f64 / records[before].horizon as f64).sqrt();
+        return from.map(|bound| from[1] + (bound - from[1]) * widening);
     }
+    let to = fits[after].predict(ahead, row);
+    [0, 1, 2].map(|index| from[index] + (to[index] - from[index]) * share)
 }

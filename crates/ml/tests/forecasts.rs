@@ -1,7 +1,7 @@
 //! Forecasts, capacity outlooks and workload classes, on generated series.
 
 use novacron_ml::capacity::outlook;
-use novacron_ml::forecast::{Model, Options, Seasons, forecast};
+use novacron_ml::forecast::{Model, Options, Point, Seasons, forecast};
 use novacron_ml::synthetic::{Load, Random};
 use novacron_ml::workload::{Class, classify};
 use novacron_ml::{DAY, Error, HOUR, MINUTE, Sample, WEEK};
@@ -41,8 +41,7 @@ fn the_ensemble_beats_its_baseline_on_a_noisy_season() {
 }
 
 #[test]
-fn the_baseline_takes_over_when_the_ensemble_is_worse() {
-    // The ensemble learns to average noise, and then the series becomes a random walk.
+fn the_forecast_follows_noise_that_becomes_a_random_walk() {
     let (mut random, mut samples) = (Random::new(1), from_fn(STEP, 600, |_| 0.0));
     for index in 1..600 {
         let memory = if index < 420 { 0.0 } else { samples[index - 1].value };
@@ -50,8 +49,20 @@ fn the_baseline_takes_over_when_the_ensemble_is_worse() {
     }
     let options = Options { seasons: Seasons::None, ..Options::new(STEP, 1) };
     let result = forecast(&samples, &options).unwrap();
-    assert_eq!(result.model, Model::Naive);
-    assert!((result.points[0].value - samples[599].value).abs() < 1e-6);
+    let backtest = result.backtest.unwrap();
+    assert!(backtest.error < 1.1 * backtest.baseline_error, "{backtest:?}");
+    assert!((result.points[0].value - samples[599].value).abs() < 0.5, "{result:?}");
+}
+
+#[test]
+fn the_baseline_takes_over_when_the_ensemble_is_worse() {
+    // Every day repeats exactly, so no mix of predictors can match the last season.
+    let samples = from_fn(STEP, 6 * 48, |index| f64::from((index % 48).pow(2) % 17));
+    let result = forecast(&samples, &Options::new(STEP, 48)).unwrap();
+    assert_eq!(result.model, Model::SeasonalNaive);
+    for (point, sample) in result.points.iter().zip(&samples) {
+        assert!((point.value - sample.value).abs() < 1e-6, "{point:?}");
+    }
 }
 
 #[test]
@@ -72,6 +83,55 @@ fn a_level_shift_is_followed_within_two_days() {
     let (history, future) = all.split_at(14 * 48);
     let error = error(history, future);
     assert!(error < 0.2, "{error}");
+}
+
+/// A one-day forecast of five-minute values from `now` on, with the values that followed.
+fn next_day(all: &[Sample], now: usize) -> Vec<(Point, f64)> {
+    let result = forecast(&all[..now], &Options::new(5 * MINUTE, 288)).expect("a forecast");
+    result.points.into_iter().zip(all[now..].iter().map(|sample| sample.value)).collect()
+}
+
+fn mean_error(day: &[(Point, f64)]) -> f64 {
+    day.iter().map(|(point, actual)| (point.value - actual).abs()).sum::<f64>() / 288.0
+}
+
+fn with_noise(mut samples: Vec<Sample>, deviation: f64) -> Vec<Sample> {
+    let mut random = Random::new(1);
+    for sample in samples.iter_mut().filter(|sample| sample.value > 0.0) {
+        sample.value += deviation * random.normal();
+    }
+    samples
+}
+
+#[test]
+fn the_second_weekend_is_forecast_from_the_first() {
+    let load = |index: i32| {
+        let share = if index / 288 % 7 > 4 { 0.4 } else { 1.0 };
+        share * (100.0 + 50.0 * (f64::from(index) * std::f64::consts::PI / 144.0).sin())
+    };
+    let all = with_noise(from_fn(5 * MINUTE, 13 * 288, load), 2.0);
+    let error = mean_error(&next_day(&all, 12 * 288));
+    // Repeating the last week has an error of 2.26.
+    assert!(error < 4.5, "{error}");
+}
+
+#[test]
+fn the_interval_covers_a_load_that_follows_an_idle_week() {
+    let load = |index: i32| if index < 7 * 288 { 0.0 } else { 30_000.0 };
+    let all = with_noise(from_fn(5 * MINUTE, 9 * 288, load), 1500.0);
+    for hours in [6, 24] {
+        let day = next_day(&all, 7 * 288 + 12 * hours);
+        let hits = day.iter().filter(|(p, actual)| (p.lower..=p.upper).contains(actual)).count();
+        assert!(hits >= 230, "{hits} of 288 after {hours} h");
+    }
+}
+
+#[test]
+fn a_new_level_is_forecast_within_six_hours() {
+    let load = |index: i32| if index < 10 * 288 { 20.0 } else { 60.0 };
+    let all = with_noise(from_fn(5 * MINUTE, 12 * 288, load), 2.0);
+    let errors = [6, 12].map(|hours| mean_error(&next_day(&all, 10 * 288 + 12 * hours)));
+    assert!(errors.iter().all(|error| *error < 6.0), "{errors:?}");
 }
 
 #[test]
