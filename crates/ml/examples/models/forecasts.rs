@@ -1,37 +1,53 @@
-//! Scores forecasts one hour and one day ahead from rolling origins, on five-minute values.
+//! Scores forecasts one hour and one day ahead from rolling origins.
 //!
 //! Each forecast sees only the samples up to its origin. The reference is the best in hindsight of
 //! the last value, the value a day earlier and the value a week earlier.
 
+mod corpus;
+mod lessons;
+
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Instant;
 
+use novacron_ml::forecast::training::{Network, forecast_with, train};
 use novacron_ml::forecast::{Options, forecast};
 use novacron_ml::synthetic::{Load, Random};
-use novacron_ml::{DAY, HOUR, MINUTE, Sample, WEEK};
+use novacron_ml::{DAY, HOUR, Sample, WEEK};
 
-use crate::{Result, data};
+use crate::Result;
+use corpus::{FOLDS, STEP};
 
-const STEP: i64 = 5 * MINUTE;
+/// Of a larger set, about this many evenly spaced series are scored.
+const SCORED_MAX: usize = 45;
 const AHEAD: [i64; 2] = [HOUR, DAY];
-const HEADER: &str = "| series | error ratio, 1 h | error ratio, 1 d | coverage, 1 h | coverage, 1 d |\n|---|---|---|---|---|";
+const HEADER: &str = "| series | error ratio, 1 h | error ratio, 1 d | coverage, 1 h | \
+                      coverage, 1 d |\n|---|---|---|---|---|";
 
 /// The error ratios and then the coverages for `AHEAD`.
 type Score = [f64; 4];
 
 /// Forecasts from about `origins` times in the second half. `None` if a reference is exact.
-fn score(samples: &[Sample], origins: usize) -> Result<Option<Score>> {
-    let by_time: BTreeMap<i64, f64> = samples.iter().map(|it| (it.time, it.value)).collect();
-    let (first, last) = (samples.len() / 2, samples.len().saturating_sub(288));
+fn score(
+    network: &Network,
+    samples: &[Sample],
+    step: i64,
+    origins: usize,
+) -> Result<Option<Score>> {
+    let by_time: BTreeMap<i64, f64> =
+        samples.iter().map(|sample| (sample.time, sample.value)).collect();
+    let horizon = (DAY / step) as usize;
+    let first = samples.len() / 2;
+    let last = samples.len().saturating_sub(horizon);
     // For each horizon: our error, the three references' errors, the hits and the count.
     let mut sums = [[0.0; 6]; 2];
     for origin in (first..last).step_by((last.saturating_sub(first) / origins) | 1) {
         let now = samples[origin];
-        let result = forecast(&samples[..=origin], &Options::new(STEP, 288))?;
+        // The server reads 8,640 steps of a stored series.
+        let history = &samples[origin.saturating_sub(8639)..=origin];
+        let result = forecast_with(network, history, &Options::new(step, horizon))?;
         for (ahead, sums) in AHEAD.iter().zip(&mut sums) {
             let Some(actual) = by_time.get(&(now.time + ahead)) else { continue };
-            let point = result.points[(ahead / STEP - 1) as usize];
+            let point = result.points[(ahead / step - 1) as usize];
             let earlier = |lag: i64| by_time.get(&(point.time - lag)).copied();
             let daily = earlier(DAY).unwrap_or(now.value);
             let values = [point.value, now.value, daily, earlier(WEEK).unwrap_or(daily)];
@@ -63,7 +79,7 @@ pub fn generated() -> Result<()> {
         let mut scores = Vec::new();
         for _ in 0..20 {
             let samples = Load::random(&mut random).generate(&mut random, STEP, days * 288);
-            scores.extend(score(&samples, 20)?);
+            scores.extend(score(Network::built_in(), &samples, STEP, 20)?);
         }
         print(&format!("20 series of {days} days"), &scores);
     }
@@ -83,57 +99,37 @@ pub fn cost() -> Result<()> {
     Ok(())
 }
 
-/// One column of a file that has a row per step.
-fn column(path: &Path, column: usize) -> Result<Vec<Sample>> {
-    let rows = data::rows(path)?;
-    rows.iter().zip(0..).map(|(row, i)| Ok(Sample::new(i * STEP, row[column].parse()?))).collect()
-}
-
-/// Requests per step. A step without any row is a gap.
-fn requests(path: &Path) -> Result<Vec<Sample>> {
-    let mut sums: BTreeMap<i64, f64> = BTreeMap::new();
-    for row in data::rows(path)? {
-        *sums.entry(data::parse_time(&row[0])? / STEP * STEP).or_default() +=
-            row[1].parse::<f64>()?;
-    }
-    Ok(sums.into_iter().map(|(time, value)| Sample::new(time, value)).collect())
-}
-
-/// The CPU use of each VM that has at least two weeks of history.
-fn single_vms(path: &Path) -> Result<Vec<Vec<Sample>>> {
-    let mut vms: BTreeMap<String, BTreeMap<i64, f64>> = BTreeMap::new();
-    for row in data::rows(path)? {
-        let (end, duration) = (row[1].parse::<i64>()? * 1000, row[2].parse::<i64>()? * 1000);
-        let steps = vms.entry(row[0].clone()).or_default();
-        for step in (end - duration) / STEP..end / STEP {
-            steps.insert(step * STEP, row[4].parse()?);
-        }
-    }
-    let long = vms.into_values().filter(|steps| steps.len() >= 14 * 288);
-    Ok(long.map(|steps| steps.into_iter().map(|(t, v)| Sample::new(t, v)).collect()).collect())
-}
-
+/// Scores each series with a network that was trained without its fold. If `NOVACRON_NETWORK` names
+/// a file, trains on all series instead, and writes the network there.
 pub fn public() -> Result<()> {
-    let Some(directory) = data::directory("load") else { return Ok(()) };
-    let aggregates = [
-        ("Azure 2019, CPU", column(&directory.join("azure2019-30d-5min.csv"), 1)?),
-        ("Google 2019, CPU", column(&directory.join("google2019-28d-5min.csv"), 0)?),
-        ("Alibaba 2018, CPU", column(&directory.join("alibaba2018-8d-5min.csv"), 0)?),
-        ("NASA 1995, requests", requests(&directory.join("nasa1995-62d-1min.csv.zst"))?),
-        ("World Cup 1998, requests", requests(&directory.join("worldcup1998-87d-1min.csv.zst"))?),
-    ];
+    let (sets, is_complete) = corpus::read()?;
+    if sets.is_empty() {
+        return Ok(());
+    }
+    let lessons = lessons::prepare(&sets)?;
+    let train_without = |fold: Option<usize>| {
+        let kept = lessons.iter().filter(|lesson| fold.is_none() || lesson.fold != fold);
+        train(&kept.flat_map(|lesson| &lesson.examples).collect::<Vec<_>>())
+    };
+    if let Some(path) = std::env::var_os("NOVACRON_NETWORK") {
+        if !is_complete {
+            return Err("the built-in network needs all data sets; add the missing ones".into());
+        }
+        return Ok(std::fs::write(path, train_without(None).to_string())?);
+    }
+    let networks: Vec<Network> = (0..FOLDS).map(|fold| train_without(Some(fold))).collect();
     println!("{HEADER}");
-    let mut scores = Vec::new();
-    for (name, samples) in aggregates {
-        let score = score(&samples, 300)?.ok_or("an aggregate series is constant")?;
-        print(name, &[score]);
-        scores.push(score);
+    for set in &sets {
+        let origins = if set.series.len() <= 5 { 100 } else { 20 };
+        let mut scores = Vec::new();
+        for series in set.series.iter().step_by(set.series.len().div_ceil(SCORED_MAX).max(1)) {
+            let network = &networks[series.fold];
+            if let Some(score) = score(network, &series.samples, series.step, origins)? {
+                print(&series.name, &[score]);
+                scores.push(score);
+            }
+        }
+        print(&format!("{}, mean of {}", set.name, scores.len()), &scores);
     }
-    print("mean of the five", &scores);
-    let mut scores = Vec::new();
-    for samples in single_vms(&directory.join("bitbrains2013-30d-cpu.csv.zst"))? {
-        scores.extend(score(&samples, 50)?);
-    }
-    print(&format!("Bitbrains 2013, mean of {} VMs", scores.len()), &scores);
     Ok(())
 }
