@@ -22,7 +22,7 @@ pub struct VolumeHeat {
     pub operations: Vec<u64>,
     /// The reads and writes that are predicted for the next two steps together.
     pub predicted: u64,
-    /// `learned`, or the baseline in use: `LRU` or `LFU`.
+    /// `learned`, or the baseline in use: `LRU`, `LFU` or `moving average`.
     pub method: String,
 }
 
@@ -57,7 +57,7 @@ pub struct TieringPlan {
     pub policy: String,
     /// Whether the moves run, and if not, why.
     pub summary: String,
-    /// `learned`, or the baseline in use: `LRU` or `LFU`.
+    /// `learned`, or the baseline in use: `LRU`, `LFU` or `moving average`.
     pub method: String,
     /// The number of selected volumes.
     pub volumes: usize,
