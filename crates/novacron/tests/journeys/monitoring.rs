@@ -4,4 +4,5 @@ mod alerts;
 mod noisy_neighbour;
 mod predictions;
 mod receiver;
+mod series_files;
 mod traces;
