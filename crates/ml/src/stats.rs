@@ -20,6 +20,17 @@ pub fn median(values: &mut [f64]) -> f64 {
     quantile(values, 0.5)
 }
 
+/// The value that has half of the weight on each side, of pairs of a value and its weight.
+pub fn weighted_median(pairs: &mut [(f64, f64)]) -> f64 {
+    pairs.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+    let mut remaining = pairs.iter().map(|(_, weight)| weight).sum::<f64>() / 2.0;
+    let middle = pairs.iter().find(|(_, weight)| {
+        remaining -= weight;
+        remaining <= 0.0
+    });
+    middle.map_or(0.0, |(value, _)| *value)
+}
+
 /// The mean without the lowest and highest third. Reorders `values`.
 pub fn trimmed_mean(values: &mut [f64]) -> f64 {
     values.sort_unstable_by(f64::total_cmp);

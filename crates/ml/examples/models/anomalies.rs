@@ -163,7 +163,7 @@ fn report(series: &[Labelled]) {
 }
 
 pub fn nab() -> Result<()> {
-    let Some(directory) = data::directory("nab") else { return Ok(()) };
+    let Some(directory) = data::find("nab") else { return Ok(()) };
     let labels: BTreeMap<String, Vec<[String; 2]>> =
         serde_json::from_slice(&std::fs::read(directory.join("windows.json"))?)?;
     let mut series = Vec::new();
@@ -187,7 +187,7 @@ pub fn nab() -> Result<()> {
 
 /// The web service data set (WSD): CSV files of Unix seconds, values and labels.
 pub fn wsd() -> Result<()> {
-    let Some(directory) = data::directory("wsd") else { return Ok(()) };
+    let Some(directory) = data::find("wsd") else { return Ok(()) };
     let mut series = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let mut samples = Vec::new();

@@ -7,15 +7,15 @@ use novacron_ml::{DAY, HOUR, MINUTE};
 
 use crate::Result;
 
-/// The directory of a data set, or `None` after saying that its benchmark is skipped.
-pub fn directory(name: &str) -> Option<PathBuf> {
-    let roots = std::env::var_os("NOVACRON_DATA").unwrap_or_else(|| "../shared/data".into());
+/// A data set or one of its files, or `None` after saying that its benchmark is skipped.
+pub fn find(name: &str) -> Option<PathBuf> {
+    let roots = std::env::var_os("NOVACRON_DATA").unwrap_or_default();
     let mut candidates = std::env::split_paths(&roots).map(|root| root.join(name));
-    let directory = candidates.find(|directory| directory.is_dir());
-    if directory.is_none() {
-        println!("skipped: no directory in NOVACRON_DATA has the data set \"{name}\"");
+    let path = candidates.find(|path| !roots.is_empty() && path.exists());
+    if path.is_none() {
+        println!("skipped: no directory in NOVACRON_DATA has \"{name}\"");
     }
-    directory
+    path
 }
 
 /// The rows of a CSV file without its header. The `zstd` program unpacks a `.zst` file.

@@ -18,7 +18,9 @@ use crate::Result;
 use corpus::{FOLDS, STEP};
 
 /// Of a larger set, about this many evenly spaced series are scored.
-const SCORED_MAX: usize = 45;
+const SCORED_MAX: usize = 50;
+/// The number of forecasts for each series.
+const ORIGINS: usize = 60;
 const AHEAD: [i64; 2] = [HOUR, DAY];
 const HEADER: &str = "| series | error ratio, 1 h | error ratio, 1 d | coverage, 1 h | \
                       coverage, 1 d |\n|---|---|---|---|---|";
@@ -102,7 +104,7 @@ pub fn cost() -> Result<()> {
 /// Scores each series with a network that was trained without its fold. If `NOVACRON_NETWORK` names
 /// a file, trains on all series instead, and writes the network there.
 pub fn public() -> Result<()> {
-    let (sets, is_complete) = corpus::read()?;
+    let sets = corpus::read()?;
     if sets.is_empty() {
         return Ok(());
     }
@@ -112,7 +114,7 @@ pub fn public() -> Result<()> {
         train(&kept.flat_map(|lesson| &lesson.examples).collect::<Vec<_>>())
     };
     if let Some(path) = std::env::var_os("NOVACRON_NETWORK") {
-        if !is_complete {
+        if !lessons::is_complete(&sets) {
             return Err("the built-in network needs all data sets; add the missing ones".into());
         }
         return Ok(std::fs::write(path, train_without(None).to_string())?);
@@ -120,11 +122,10 @@ pub fn public() -> Result<()> {
     let networks: Vec<Network> = (0..FOLDS).map(|fold| train_without(Some(fold))).collect();
     println!("{HEADER}");
     for set in &sets {
-        let origins = if set.series.len() <= 5 { 100 } else { 20 };
         let mut scores = Vec::new();
         for series in set.series.iter().step_by(set.series.len().div_ceil(SCORED_MAX).max(1)) {
             let network = &networks[series.fold];
-            if let Some(score) = score(network, &series.samples, series.step, origins)? {
+            if let Some(score) = score(network, &series.samples, series.step, ORIGINS)? {
                 print(&series.name, &[score]);
                 scores.push(score);
             }

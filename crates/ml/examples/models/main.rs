@@ -1,7 +1,7 @@
 //! Benchmarks of the models. The argument selects those whose name contains it.
 //!
 //! `generated-*` run on seeded series. `nab`, `wsd` and `load` score the public data in the
-//! directories that `NOVACRON_DATA` lists, separated by colons; the default is `../shared/data`.
+//! directories that `NOVACRON_DATA` lists, separated by colons.
 
 // Counts and times in a benchmark are small.
 #![allow(

@@ -51,12 +51,12 @@ fn timed_request(line: &str) -> Result<Request> {
 }
 
 pub fn public(is_tuning: bool) -> Result<Vec<Trace>> {
-    let root = std::env::var_os("NOVACRON_DATA").unwrap_or_else(|| "../shared/data".into());
-    let directory = Path::new(&root).join("blocktraces");
-    if !directory.is_dir() {
-        println!("skipped: {} is missing; set NOVACRON_DATA", directory.display());
+    let roots = std::env::var_os("NOVACRON_DATA").unwrap_or_default();
+    let mut candidates = std::env::split_paths(&roots).map(|root| root.join("blocktraces"));
+    let Some(directory) = candidates.find(|directory| directory.is_dir()) else {
+        println!("skipped: no directory in NOVACRON_DATA has \"blocktraces\"");
         return Ok(Vec::new());
-    }
+    };
     let text = |name: &str| -> Result<String> {
         Ok(String::from_utf8(unpack("zstd", &directory.join(name))?)?)
     };

@@ -8,12 +8,15 @@ use std::ops::Range;
 use super::predictors::{self as columns, COUNT, Predictors, Row, hour_steps};
 use super::records::Record;
 use super::windows::Means;
+use crate::stats;
 
 /// The number of features of each predictor, and of the situation as a whole.
 pub const PER_PREDICTOR: usize = 12;
 pub const CONTEXT: usize = 28;
 /// The number of trials that count as the latest.
 const LATEST_TRIALS: usize = 4;
+/// A series follows the day if it changes at most this much in a day, relative to half a day.
+const DAILY_CHANGE_MAX: f64 = 0.8;
 
 #[derive(Clone)]
 pub struct Features {
@@ -21,6 +24,8 @@ pub struct Features {
     pub predictors: [[f32; COUNT]; PER_PREDICTOR],
     pub context: [f32; CONTEXT],
     pub available: [bool; COUNT],
+    /// Each prediction's distance from the consensus, in typical errors.
+    pub positions: [f32; COUNT],
 }
 
 /// A series with its predictors and their records.
@@ -32,6 +37,8 @@ pub struct Evidence<'a> {
     changes: Means,
     /// The absolute changes of the hourly mean since one main and one long season earlier.
     seasonal_changes: [Means; 2],
+    /// The same since half of the main season earlier.
+    opposite_changes: Means,
 }
 
 /// The predictors' mean regrets, and the size of a typical error.
@@ -57,6 +64,7 @@ impl<'a> Evidence<'a> {
             records: Record::up_to(horizon, &predictors, observed),
             changes: changes(predictors.values, 1),
             seasonal_changes: seasons.map(|season| changes(&hourly, season.unwrap_or(0))),
+            opposite_changes: changes(&hourly, predictors.cycle / 2),
             predictors,
         }
     }
@@ -99,7 +107,23 @@ impl<'a> Evidence<'a> {
             distance(row.values[columns::HOUR_MEDIAN]).map(f32::abs),
         ];
         let context = self.context([origin, ahead], known, row, &regrets);
-        Features { predictors, context, available: row.available }
+        let mut available = row.available;
+        if !self.trusts_week(origin, ahead) {
+            available[columns::WEEKLY_NAIVE..].fill(false);
+        }
+        let position = |value: f64| ((value - regrets.consensus) / regrets.scale).clamp(-1e6, 1e6);
+        let positions = row.values.map(|value| position(value) as f32);
+        Features { predictors, context, available, positions }
+    }
+
+    /// What happened once, a week before the target, may be a weekend if the series follows the
+    /// day. Otherwise it is more likely an incident, which does not recur.
+    fn trusts_week(&self, origin: usize, ahead: usize) -> bool {
+        let Predictors { seasons, cycle, .. } = self.predictors;
+        let length = origin.saturating_sub(cycle).max(1);
+        let daily = self.seasonal_changes[0].trailing(origin, length);
+        seasons.long.is_some_and(|week| origin + ahead >= 2 * week)
+            || daily < DAILY_CHANGE_MAX * self.opposite_changes.trailing(origin, length)
     }
 
     fn context(
@@ -184,7 +208,7 @@ impl Regrets {
         let [all, latest] = [overall, recent].map(|trials| record.regret(trials));
         let blended: [f64; COUNT] = std::array::from_fn(|i| all[i].midpoint(latest[i]));
         let lowest = blended.into_iter().fold(f64::INFINITY, f64::min);
-        let consensus = weighted_median(row, &blended, lowest);
+        let consensus = consensus(row, &blended, lowest);
         let spread = row.values.iter().map(|value| (value - consensus).abs()).sum::<f64>();
         let spread = spread / COUNT as f64;
         let error = lowest + record.best_error(overall).midpoint(record.best_error(recent));
@@ -200,18 +224,12 @@ impl Regrets {
 }
 
 /// Weighs each prediction by the inverse fourth power of its predictor's regret.
-fn weighted_median(row: &Row, regrets: &[f64; COUNT], lowest: f64) -> f64 {
+fn consensus(row: &Row, regrets: &[f64; COUNT], lowest: f64) -> f64 {
     let mut pairs: [(f64, f64); COUNT] = std::array::from_fn(|column| {
         let ratio = if regrets[column] > lowest { lowest / regrets[column] } else { 1.0 };
         (row.values[column], if row.available[column] { ratio.powi(4) + 1e-9 } else { 0.0 })
     });
-    pairs.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
-    let mut remaining = pairs.iter().map(|(_, weight)| weight).sum::<f64>() / 2.0;
-    let middle = pairs.iter().find(|(_, weight)| {
-        remaining -= weight;
-        remaining <= 0.0
-    });
-    middle.map_or(row.values[columns::NAIVE], |(value, _)| *value)
+    stats::weighted_median(&mut pairs)
 }
 
 /// 0 for the best predictor, and growing with the ratio of each regret to its.

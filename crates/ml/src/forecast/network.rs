@@ -10,6 +10,10 @@ use std::sync::LazyLock;
 
 use super::features::{CONTEXT, Features, PER_PREDICTOR};
 use super::predictors::COUNT;
+use crate::stats;
+
+/// A prediction this many typical errors from the others keeps half of its share.
+const OUTLIER_DISTANCE: f32 = 2.5;
 
 pub const HIDDEN: usize = 16;
 /// One number for each hidden unit.
@@ -77,6 +81,7 @@ impl Network {
         // Smaller shares would be subnormal numbers in training, which are slow.
         let shares = scores.map(|score| score - highest);
         let shares = shares.map(|score| if score > -20.0 { score.exp() } else { 0.0 });
+        let shares = discount_outliers(shares, &features.positions);
         let sum: f32 = shares.iter().sum();
         Activations { hidden, shares: shares.map(|share| share / sum) }
     }
@@ -86,6 +91,16 @@ impl Network {
         add_scaled(&mut weights, &self.rows[OWN_OUTPUT_ROWS + column], 1.0);
         weights
     }
+}
+
+/// Lowers the shares of predictions that are far from the weighted median. After a level shift, even
+/// a small share of the old level would be a large error.
+fn discount_outliers(shares: [f32; COUNT], positions: &[f32; COUNT]) -> [f32; COUNT] {
+    let mut pairs: [_; COUNT] = std::array::from_fn(|i| (positions[i].into(), shares[i].into()));
+    let median = stats::weighted_median(&mut pairs) as f32;
+    std::array::from_fn(|i| {
+        shares[i] / (1.0 + ((positions[i] - median) / OUTLIER_DISTANCE).powi(2))
+    })
 }
 
 impl fmt::Display for Network {

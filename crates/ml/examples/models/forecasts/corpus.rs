@@ -10,6 +10,8 @@ use crate::{Result, data};
 pub const STEP: i64 = 5 * MINUTE;
 /// The number of folds of the cross-validation.
 pub const FOLDS: usize = 4;
+const ASD_SERVERS: usize = 12;
+const ASD_METRICS: usize = 19;
 
 pub struct Series {
     pub name: String,
@@ -28,11 +30,10 @@ pub struct Set {
 
 type Named = Vec<(String, Vec<Sample>)>;
 
-/// The sets that are present, and whether all are.
-pub fn read() -> Result<(Vec<Set>, bool)> {
-    let directories = ["nab", "load", "wsd", "donut"].map(data::directory);
-    let is_complete = directories.iter().all(Option::is_some);
-    let [nab, load, wsd, donut] = directories;
+/// The sets that are present.
+pub fn read() -> Result<Vec<Set>> {
+    let directories = ["nab", "load", "asd", "wsd", "donut"].map(data::find);
+    let [nab, load, asd, wsd, donut] = directories;
     let mut sets = Vec::new();
     if let Some(directory) = nab {
         let mut measured = Vec::new();
@@ -45,15 +46,24 @@ pub fn read() -> Result<(Vec<Set>, bool)> {
     }
     if let Some(directory) = load {
         sets.push(Set::new("Clusters and web sites", aggregates(&directory)?));
-        let vms = single_vms(&directory.join("bitbrains2013-30d-cpu.csv.zst"))?;
-        sets.push(Set::new("Bitbrains", vms));
+    }
+    if let Some(path) = data::find("load/bitbrains2013-30d-cpu.csv.zst") {
+        sets.push(Set::new("Bitbrains", single_vms(&path)?));
+    }
+    if let Some(directory) = asd {
+        let mut set = Set::new("ASD", servers(&directory)?);
+        // The metrics of one server resemble each other, so they share a fold.
+        for (position, series) in set.series.iter_mut().enumerate() {
+            series.fold = position / ASD_METRICS % FOLDS;
+        }
+        sets.push(set);
     }
     for (name, directory) in [("WSD", wsd), ("Donut", donut)] {
         if let Some(directory) = directory {
             sets.push(Set::new(name, files(&directory, |time| Ok(time.parse::<i64>()? * 1000))?));
         }
     }
-    Ok((sets, is_complete))
+    Ok(sets)
 }
 
 impl Set {
@@ -128,6 +138,30 @@ fn requests(path: &Path) -> Result<Vec<Sample>> {
             row[1].parse::<f64>()?;
     }
     Ok(sums.into_iter().map(|(time, value)| Sample::new(time, value)).collect())
+}
+
+/// Every metric of the servers of ASD. Each file is a pickled matrix of `f32`, with a row per step.
+fn servers(directory: &Path) -> Result<Named> {
+    const BEFORE_DATA: &[u8] = b"b\x89B";
+    let mut named = Vec::new();
+    for server in 1..=ASD_SERVERS {
+        let path = directory.join(format!("omi-{server}_train.pkl"));
+        let file = std::fs::read(&path)?;
+        let marker = file.windows(BEFORE_DATA.len()).position(|bytes| bytes == BEFORE_DATA);
+        let matrix = marker.and_then(|marker| {
+            let (length, rest) = file[marker + BEFORE_DATA.len()..].split_first_chunk()?;
+            rest.get(..u32::from_le_bytes(*length) as usize)
+        });
+        let matrix = matrix.ok_or_else(|| format!("{} has no matrix", path.display()))?;
+        for metric in 0..ASD_METRICS {
+            let values = matrix.as_chunks().0.iter().skip(metric).step_by(ASD_METRICS);
+            let sample = |(bytes, step): (&[u8; 4], i64)| {
+                Sample::new(step * STEP, f32::from_le_bytes(*bytes).into())
+            };
+            named.push((format!("omi-{server}/{metric}"), values.zip(0..).map(sample).collect()));
+        }
+    }
+    Ok(named)
 }
 
 /// The CPU use of each VM that has at least two weeks of history.

@@ -1,7 +1,7 @@
 //! Turns public and generated series into training examples for the forecasts' network.
 //!
 //! Each excerpt has a random length, step and set of horizons, so that the network suits every
-//! request. Some get a level shift, which is too rare in the data to be learned from it.
+//! request. Some get a level shift or an incident, which are too rare in the data to be learned.
 
 use novacron_ml::forecast::training::{Example, examples};
 use novacron_ml::forecast::{Options, Seasons};
@@ -11,21 +11,22 @@ use novacron_ml::{DAY, HOUR, MINUTE, Sample, WEEK};
 use super::corpus::{STEP, Set, resample};
 use crate::Result;
 
-/// The number of excerpts from each set, which is its weight in the training.
-const EXCERPTS: [(&str, usize); 5] = [
-    ("NAB", 600),
-    ("Clusters and web sites", 200),
-    ("Bitbrains", 500),
-    ("WSD", 500),
-    ("Donut", 50),
-];
-const GENERATED_EXCERPTS: usize = 800;
+/// The number of excerpts from each set, which is its weight in the training. WSD and Donut state
+/// no licence, so they are only scored.
+const EXCERPTS: [(&str, usize); 4] =
+    [("NAB", 600), ("Clusters and web sites", 200), ("Bitbrains", 500), ("ASD", 684)];
+const GENERATED_EXCERPTS: usize = 1000;
 const EXAMPLES_PER_HORIZON: usize = 24;
 
 /// The examples of one excerpt, and the fold of its series; generated series are in none.
 pub struct Lesson {
     pub fold: Option<usize>,
     pub examples: Vec<Example>,
+}
+
+/// Whether `sets` has all that the built-in network is trained on.
+pub fn is_complete(sets: &[Set]) -> bool {
+    EXCERPTS.iter().all(|(name, _)| sets.iter().any(|set| set.name == *name))
 }
 
 pub fn prepare(sets: &[Set]) -> Result<Vec<Lesson>> {
@@ -55,7 +56,7 @@ fn from_excerpt(samples: &[Sample], finest: i64, random: &mut Random) -> Result<
     let length = ((days * DAY / finest) as usize).min(samples.len());
     let first = random.index(samples.len() - length + 1);
     let mut excerpt = resample(&samples[first..first + length], step);
-    if random.chance(0.15) {
+    if random.chance(0.3) {
         shift_level(&mut excerpt, random);
     }
     let horizon = (pick(random, &[DAY, DAY, DAY, DAY, DAY, 6 * HOUR, WEEK]) / step) as usize;
@@ -72,16 +73,19 @@ fn from_excerpt(samples: &[Sample], finest: i64, random: &mut Random) -> Result<
     Ok(examples(&excerpt, &options, &horizons, EXAMPLES_PER_HORIZON, random)?)
 }
 
-/// From a random time on, multiplies the values or adds to them.
+/// Multiplies the values or adds to them, before or after a random time, or for up to a few days.
 fn shift_level(samples: &mut [Sample], random: &mut Random) {
     let mean = samples.iter().map(|sample| sample.value.abs()).sum::<f64>() / samples.len() as f64;
     let start = (samples.len() as f64 * random.between(0.25, 0.95)) as usize;
-    let (before, after) = samples.split_at_mut(start);
-    let changed = if random.chance(0.5) { before } else { after };
+    let length = (samples.len() as f64 * random.between(-4.0, -1.5).exp()) as usize;
+    let end = if random.chance(0.5) { samples.len() } else { start + length };
+    let is_raised = random.chance(0.5);
     let size = random.between(-2.0, 1.5).exp();
     let (factor, offset) = pick(random, &[(1.0 + size, 0.0), (1.0, size * mean)]);
-    for sample in changed {
-        sample.value = sample.value * factor + offset;
+    for (index, sample) in samples.iter_mut().enumerate() {
+        if (start..end).contains(&index) == is_raised {
+            sample.value = sample.value * factor + offset;
+        }
     }
 }
 
@@ -105,14 +109,32 @@ fn generate(random: &mut Random) -> Vec<Sample> {
             }
         }
         6 => switch_levels(&mut samples, random),
+        7 | 8 => samples = with_incidents(load, random),
         _ => {}
+    }
+    samples
+}
+
+/// A quiet load with an incident every few days, which does not recur a week later.
+fn with_incidents(load: Load, random: &mut Random) -> Vec<Sample> {
+    let daily = load.daily * pick(random, &[0.0, 0.0, 0.2, 1.0]);
+    let noise = load.noise * random.between(0.1, 1.0);
+    let quiet = Load { daily, noise, weekend: 0.0, drift: load.drift / 5.0, bursts: 0.0 };
+    let mut samples = quiet.generate(random, STEP, 37 * 288);
+    for _ in 0..2 + random.index(6) {
+        let first = random.index(samples.len());
+        let length = (288.0 * random.between(-3.0, 0.5).exp()) as usize;
+        let factor = (1.5 * random.normal()).exp();
+        for sample in samples.iter_mut().skip(first).take(length) {
+            sample.value *= factor;
+        }
     }
     samples
 }
 
 /// Adds a load that is on for a fixed part of every hour, day or week.
 fn add_scheduled_job(samples: &mut [Sample], random: &mut Random) {
-    let period = pick(random, &[12, 288, 288, 288, 2016]);
+    let period = pick(random, &[12, 12, 288, 288, 288, 288, 288, 288, 288, 2016]);
     let duration = (period as f64 / 2.0).powf(random.between(0.3, 1.0)) as usize;
     let phase = random.index(period);
     let height = random.between(0.0, 4.0).exp();
