@@ -3,12 +3,12 @@
 //! A seasonal [`forecast`] supplies the shape of the load, and is refitted four times per season.
 //! Several candidates combine that shape with the latest samples; one is the naive baseline,
 //! which repeats the last value. Each is scored on its own past predictions. The best one is used,
-//! plus a margin that would have covered 98 % of its errors.
+//! plus the margin that would have been worth its capacity, given those errors.
 
 use std::collections::VecDeque;
 
 use crate::forecast::{Options, Point, Seasons, forecast};
-use crate::{DAY, Sample};
+use crate::{DAY, Sample, stats};
 
 /// The history is averaged into at most this many steps per season.
 const STEPS_PER_SEASON: i64 = 288;
@@ -17,7 +17,9 @@ const FITS_PER_SEASON: i64 = 4;
 /// The most errors that a candidate is scored on, and the fewest that give a margin.
 const ERRORS_MAX: usize = 1440;
 const ERRORS_MIN: usize = 20;
-const COVERAGE: f64 = 0.98;
+/// The share of the time in which a margin as large as the mean load must prevent a shortage. A
+/// margin of 4 % must do so for 1 % of the time.
+const MARGIN_PRICE: f64 = 0.25;
 /// Limits the margin, as a share of the prediction. The limit is lower while few errors are known,
 /// because those of a season that is still being learned would keep the group large.
 const MARGIN_MAX: f64 = 1.0;
@@ -149,7 +151,13 @@ impl DemandPredictor {
         let times = between.filter(|time| (sample.time + self.interval..due).contains(time));
         let peak = times.map(|time| self.predict(best, sample.time, time));
         let peak = peak.fold(predictions[best], f64::max);
-        Some(peak + self.candidates[best].margin(peak))
+        Some(peak + self.candidates[best].margin(peak, self.mean_load()))
+    }
+
+    /// The mean of the last season.
+    fn mean_load(&self) -> f64 {
+        let steps = self.history.iter().rev().take((self.season / self.step) as usize);
+        stats::mean(&steps.map(|(mean, _)| mean.value).collect::<Vec<_>>())
     }
 
     /// Leaves out the last two steps, so that the forecast also covers the previous sample.
@@ -224,15 +232,21 @@ impl DemandPredictor {
 }
 
 impl Candidate {
-    fn margin(&self, prediction: f64) -> f64 {
-        if self.errors.len() < ERRORS_MIN {
+    /// Covers the common errors. Rare bursts are left out, as they would cost more than they save.
+    fn margin(&self, prediction: f64, mean_load: f64) -> f64 {
+        if self.errors.len() < ERRORS_MIN || mean_load <= 0.0 {
             return 0.0;
         }
         let mut errors: Vec<f64> = self.errors.iter().copied().collect();
-        let rank = ((errors.len() - 1) as f64 * COVERAGE) as usize;
-        let (_, error, _) = errors.select_nth_unstable_by(rank, f64::total_cmp);
+        errors.sort_unstable_by(f64::total_cmp);
+        let cost = |rank: &usize| {
+            let shortage = 1.0 - *rank as f64 / errors.len() as f64;
+            shortage + MARGIN_PRICE * errors[*rank].max(0.0) / mean_load.sqrt()
+        };
+        let best = (errors.len() / 2..errors.len()).min_by(|a, b| cost(a).total_cmp(&cost(b)));
+        let error = best.map_or(0.0, |rank| errors[rank]);
         let limit = if self.errors.len() < EARLY_ERRORS { EARLY_MARGIN_MAX } else { MARGIN_MAX };
-        (*error * prediction.sqrt()).clamp(0.0, limit * prediction)
+        (error * prediction.sqrt()).clamp(0.0, limit * prediction)
     }
 }
 
@@ -273,6 +287,19 @@ mod tests {
         let mut observe =
             |second| predictor.observe(Sample::new(second * SECOND, square_wave(second)), 5000);
         assert!((290..337).filter_map(&mut observe).last().unwrap() > 85.0);
+    }
+
+    #[test]
+    fn the_margin_covers_noise_but_not_rare_bursts() {
+        let (mut predictor, mut random) =
+            (DemandPredictor::new(300 * SECOND, None), Random::new(3));
+        let mut bounds = Vec::new();
+        for step in 0..576 {
+            let load = if random.chance(0.04) { 400.0 } else { 100.0 + random.normal() };
+            bounds.extend(predictor.observe(Sample::new(step * 300 * SECOND, load), 600 * SECOND));
+        }
+        let typical = stats::quantile(&mut bounds[288..], 0.5);
+        assert!((101.0..110.0).contains(&typical), "{typical}");
     }
 
     #[test]

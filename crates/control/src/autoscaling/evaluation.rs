@@ -64,7 +64,7 @@ impl Evaluator {
             settling: signals::is_settling(group, now),
             scaled_out: before.scaled_out,
             scaled_in: before.scaled_in,
-            predicted: predicted_size(policy, predictions),
+            predicted: predicted_size(policy, predictions, group.status.desired),
         };
         let outcome = decide(policy, &situation, readings, &mut self.stabilizer);
         let mut status = updated(policy, &before, &situation, &outcome);
@@ -104,11 +104,20 @@ impl Evaluator {
     }
 }
 
-/// The largest size that a target needs for its forecast.
-pub(super) fn predicted_size(policy: &ScalingPolicy, predictions: &Predictions) -> Option<u32> {
+/// The largest size that a target needs for its forecast, in a group of `current` members.
+pub(super) fn predicted_size(
+    policy: &ScalingPolicy,
+    predictions: &Predictions,
+    current: u32,
+) -> Option<u32> {
+    /// A member is kept while a forecast this much higher would need it. Otherwise it would be
+    /// removed and added in turn, and cost its start-up time without serving.
+    const HYSTERESIS: f64 = 1.04;
+
     let sizes = policy.targets.iter().filter_map(|target| {
         let load = predictions.get(&Signal::new(target.metric, target.query.as_deref()))?;
-        load.is_finite().then(|| members_for(*load, target.value))
+        let kept = members_for(load * HYSTERESIS, target.value).min(current);
+        load.is_finite().then(|| members_for(*load, target.value).max(kept))
     });
     sizes.max()
 }

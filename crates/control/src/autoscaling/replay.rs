@@ -165,7 +165,7 @@ impl Replay<'_> {
             let forecast = load.filter(|_| policy.predictive == PredictiveMode::On);
             let peak = forecast.and_then(|load| predict(self.time(position), load));
             let predictions = peak.map(|peak| (signal.clone(), peak)).into_iter().collect();
-            situation.predicted = predicted_size(policy, &predictions);
+            situation.predicted = predicted_size(policy, &predictions, members.total());
             (situation.now, situation.desired) = (now, members.total());
             situation.serving = members.serving;
             let readings: Readings = reading.into_iter().collect();

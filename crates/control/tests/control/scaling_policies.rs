@@ -138,6 +138,15 @@ fn the_forecast_adds_members_but_never_removes_needed_ones() {
 }
 
 #[test]
+fn a_member_is_kept_while_the_forecast_is_just_below_its_need() {
+    let mut group = tracking(&json!({"predictive": "on"}));
+    for (forecast, size) in [(245.0, 5), (255.0, 6), (245.0, 6), (235.0, 5)] {
+        group.forecast = Some(forecast);
+        assert_eq!(group.run_at(600, 60.0), size, "{forecast}");
+    }
+}
+
+#[test]
 fn steps_wait_for_their_effect_and_obey_cooldowns() {
     let step = |bound: &str, value: u32, change: i32| {
         let metric = "cpu";
