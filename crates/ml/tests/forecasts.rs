@@ -135,6 +135,15 @@ fn a_new_level_is_forecast_within_six_hours() {
 }
 
 #[test]
+fn an_outage_is_not_forecast_to_recur_a_week_later() {
+    let load =
+        |index: i32| if (6 * 288 + 30..6 * 288 + 170).contains(&index) { 25.0 } else { 90.0 };
+    let all = with_noise(from_fn(5 * MINUTE, 14 * 288, load), 2.0);
+    let error = mean_error(&next_day(&all, 13 * 288));
+    assert!(error < 2.0, "{error}");
+}
+
+#[test]
 fn a_fixed_season_predicts_the_third_and_fourth_peak() {
     let load = |index: i32| if index % 60 >= 40 { 9.0 } else { 1.0 };
     for cycles in [2, 3] {

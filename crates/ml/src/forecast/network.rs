@@ -14,6 +14,8 @@ use crate::stats;
 
 /// A prediction this many typical errors from the others keeps half of its share.
 const OUTLIER_DISTANCE: f32 = 2.5;
+/// A share below this part of the largest one is left out of the median, for speed.
+const NEGLIGIBLE: f32 = 0.01;
 
 pub const HIDDEN: usize = 16;
 /// One number for each hidden unit.
@@ -96,7 +98,9 @@ impl Network {
 /// Lowers the shares of predictions that are far from the weighted median. After a level shift, even
 /// a small share of the old level would be a large error.
 fn discount_outliers(shares: [f32; COUNT], positions: &[f32; COUNT]) -> [f32; COUNT] {
-    let mut pairs: [_; COUNT] = std::array::from_fn(|i| (positions[i].into(), shares[i].into()));
+    let pairs = positions.iter().zip(shares).filter(|(_, share)| *share > NEGLIGIBLE);
+    let mut pairs: Vec<_> =
+        pairs.map(|(position, share)| ((*position).into(), share.into())).collect();
     let median = stats::weighted_median(&mut pairs) as f32;
     std::array::from_fn(|i| {
         shares[i] / (1.0 + ((positions[i] - median) / OUTLIER_DISTANCE).powi(2))

@@ -73,11 +73,11 @@ fn from_excerpt(samples: &[Sample], finest: i64, random: &mut Random) -> Result<
     Ok(examples(&excerpt, &options, &horizons, EXAMPLES_PER_HORIZON, random)?)
 }
 
-/// Multiplies the values or adds to them, before or after a random time, or for up to a few days.
+/// Multiplies the values or adds to them, before or after a random time, or for a part of the series.
 fn shift_level(samples: &mut [Sample], random: &mut Random) {
     let mean = samples.iter().map(|sample| sample.value.abs()).sum::<f64>() / samples.len() as f64;
     let start = (samples.len() as f64 * random.between(0.25, 0.95)) as usize;
-    let length = (samples.len() as f64 * random.between(-4.0, -1.5).exp()) as usize;
+    let length = (samples.len() as f64 * random.between(-2.0, -1.0).exp()) as usize;
     let end = if random.chance(0.5) { samples.len() } else { start + length };
     let is_raised = random.chance(0.5);
     let size = random.between(-2.0, 1.5).exp();
@@ -123,7 +123,7 @@ fn with_incidents(load: Load, random: &mut Random) -> Vec<Sample> {
     let mut samples = quiet.generate(random, STEP, 37 * 288);
     for _ in 0..2 + random.index(6) {
         let first = random.index(samples.len());
-        let length = (288.0 * random.between(-3.0, 0.5).exp()) as usize;
+        let length = (288.0 * random.between(-4.0, -1.5).exp()) as usize;
         let factor = (1.5 * random.normal()).exp();
         for sample in samples.iter_mut().skip(first).take(length) {
             sample.value *= factor;
