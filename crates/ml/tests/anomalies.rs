@@ -64,9 +64,9 @@ fn a_missing_daily_peak_is_anomalous_although_its_values_are_common() {
     }
     let late: Vec<usize> = alarms(&samples).into_iter().filter(|index| *index > 2 * 288).collect();
     let missed = 11 * 288 + 100;
+    // A job may start up to half an hour late.
     assert!((missed..missed + 8).contains(&late[0]), "{late:?}");
-    // A job may start one sample late.
-    let verdict = verdicts(&samples)[missed + 1];
+    let verdict = verdicts(&samples)[late[0]];
     assert!(verdict.score >= THRESHOLD && verdict.kind == Kind::Season, "{verdict:?}");
 }
 
