@@ -1,7 +1,7 @@
 //! Every metric that the daemon publishes. `docs/reference/metrics.md` is generated from this list,
 //! and a debug build refuses to record a metric or a label that is missing from it.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// The type of a metric.
@@ -38,7 +38,7 @@ pub struct Metric {
 impl Metric {
     /// The metric that a series of this name belongs to.
     pub fn of_series(name: &str) -> Option<&'static Self> {
-        static BY_NAME: LazyLock<HashMap<&str, &Metric>> = LazyLock::new(|| {
+        static BY_NAME: LazyLock<BTreeMap<&str, &Metric>> = LazyLock::new(|| {
             let metrics = SECTIONS.iter().flat_map(|(_, metrics)| *metrics);
             metrics.map(|metric| (metric.name, metric)).collect()
         });
