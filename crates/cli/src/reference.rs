@@ -18,7 +18,8 @@ pub fn reference(root: &Command) -> String {
     exit_codes(&mut text);
     let vm = root.find_subcommand("vm").cloned();
     let bare = |command: &Command| {
-        vm.as_ref().is_some_and(|vm| vm.find_subcommand(command.get_name()).is_some())
+        let namesake = vm.as_ref().and_then(|vm| vm.find_subcommand(command.get_name()));
+        namesake.is_some_and(|namesake| about(namesake) == about(command))
     };
     for command in shown(&root).filter(|command| !bare(command)) {
         section(&mut text, root.get_name(), command, 2);
