@@ -47,13 +47,13 @@ release: ## build the optimized binary
 	@echo "$(RELEASE_BINARY)"
 
 package: release ## build the Debian package and the tarball in dist/
-	@BINARY="$(RELEASE_BINARY)" setup/package
+	@BINARY="$(RELEASE_BINARY)" packaging/package
 
 install: ## install or upgrade NovaCron on this machine (sudo make install; PREFIX, DESTDIR)
-	@setup/install-system
+	@packaging/install-system
 
 uninstall: ## uninstall it; data is kept unless PURGE=1
-	@setup/uninstall-system
+	@packaging/uninstall-system
 
 test: ## run the checks and tests that every change must pass
 	@setup/test

@@ -19,7 +19,7 @@ impl Root {
     }
 
     fn script(&self, name: &str, env: &[(&str, &str)]) -> Output {
-        let script = checkout().join("setup").join(name);
+        let script = checkout().join("packaging").join(name);
         let mut command = Command::new(script);
         for clean in ["PREFIX", "SYSCONFDIR", "STATEDIR", "UNITDIR", "PURGE"] {
             command.env_remove(clean);

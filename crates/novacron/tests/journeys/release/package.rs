@@ -16,7 +16,7 @@ pub const NEW: &str = "1.0.0";
 /// Builds the packages of one version into `dist`.
 pub fn build_packages(dist: &Path, version: &str) {
     let binary = std::env::var_os("NOVACRON_RELEASE_BIN");
-    let mut package = Command::new(checkout().join("setup/package"));
+    let mut package = Command::new(checkout().join("packaging/package"));
     package.env("BINARY", binary.unwrap_or_else(|| env!("CARGO_BIN_EXE_novacron").into()));
     // xz is slow to unpack on an emulated CPU.
     package.env("DPKG_DEB_COMPRESSOR_TYPE", "zstd").env("DPKG_DEB_COMPRESSOR_LEVEL", "1");

@@ -45,10 +45,10 @@ rm -rf /var/lib/novacron /etc/novacron /etc/systemd/system/novacron* /usr/local/
 if getent group novacron; then groupdel novacron; fi
 before=$(traces)
 
-/run/checkout/setup/install-system
+/run/checkout/packaging/install-system
 getent group novacron
 [ "$(stat -c '%G %a' /var/lib/novacron)" = 'novacron 710' ]
-/run/checkout/setup/install-system | grep 'novacron.toml (unchanged)'
+/run/checkout/packaging/install-system | grep 'novacron.toml (unchanged)'
 useradd --no-create-home --groups novacron member
 useradd --no-create-home stranger
 
@@ -59,21 +59,21 @@ export NOVACRON_DATA_DIR=/var/lib/novacron
 as member novacron project create of-a-member
 refused as stranger novacron project list
 refused as member cat /var/lib/novacron/data.key
-refused env PURGE=1 /run/checkout/setup/uninstall-system
+refused env PURGE=1 /run/checkout/packaging/uninstall-system
 [ -e /usr/local/bin/novacron ]
 end
 
-/run/checkout/setup/uninstall-system
+/run/checkout/packaging/uninstall-system
 gone /usr/local/bin/novacron /etc/systemd/system/novacron.service
 [ -e /var/lib/novacron/store/meta ]
 getent group novacron
 # A new installation finds the old data.
-/run/checkout/setup/install-system
+/run/checkout/packaging/install-system
 daemon
 as member novacron project show of-a-member
 end
 
-env PURGE=1 /run/checkout/setup/uninstall-system
+env PURGE=1 /run/checkout/packaging/uninstall-system
 gone /var/lib/novacron /etc/novacron /usr/local/bin/novacron
 refused getent group novacron
 refused grep -q novacron /etc/group
