@@ -28,7 +28,7 @@ demo-clean: ## remove everything that the demo created
 	@setup/demo-clean
 
 setup: ## install the Debian packages and tools that the tests need
-	@setup/install build demo test
+	@setup/install build demo check test
 	@setup/install-node
 	@setup/tools
 
@@ -61,8 +61,9 @@ test: ## run the checks and tests that every change must pass
 nightly: ## run all tests at full length (AREA=NAME for one area)
 	@setup/nightly $(AREA)
 
-check: build ## check formatting, lints, architecture rules and generated docs
+check: build ## check formatting, lints, scripts, architecture rules and generated docs
 	cargo fmt --all --check
+	setup/check-scripts
 	$(CARGO) clippy --workspace --all-targets --all-features --locked --quiet
 	$(XTASK) tidy
 	$(XTASK) docs --check

@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Builds $1.tar, an OCI layout with the host's busybox and the image configuration $2. With the
 # repository URL $3 and the credentials $4, it also pushes the image under the tag "latest".
 set -eu
