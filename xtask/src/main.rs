@@ -5,6 +5,7 @@ mod cluster;
 mod docs;
 mod guest;
 mod tidy;
+mod workspace;
 
 use std::process::ExitCode;
 

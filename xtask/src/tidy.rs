@@ -3,6 +3,7 @@
 //! Each rule returns its violations; all are printed, then the run fails. Tests are exempt from the
 //! size rules, because a long list of cases reads well.
 
+mod dependencies;
 mod functions;
 mod layers;
 mod modules;
@@ -16,7 +17,9 @@ use anyhow::{Result, bail};
 pub fn run() -> Result<()> {
     let root = root();
     let sources = sources::read(&root)?;
-    let mut violations = layers::violations(&root)?;
+    let packages = crate::workspace::packages(&root)?;
+    let mut violations = layers::violations(&packages);
+    violations.extend(dependencies::violations(&root, &packages, &sources)?);
     violations.extend(sources::violations(&sources));
     violations.extend(modules::violations(&sources));
     violations.extend(functions::violations(&sources));

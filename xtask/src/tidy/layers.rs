@@ -1,10 +1,6 @@
 //! Checks that each crate depends only on crates in lower layers.
 
-use std::path::Path;
-use std::process::Command;
-
-use anyhow::{Context, Result, bail};
-use serde::Deserialize;
+use crate::workspace::{Dependency, Package};
 
 /// The layer of each crate. `dev-dependencies` are exempt.
 const LAYERS: &[(&str, u8)] = &[
@@ -74,34 +70,8 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("novacron", "novacron-raft-sim"),
 ];
 
-#[derive(Deserialize)]
-struct Metadata {
-    packages: Vec<Package>,
-}
-
-#[derive(Deserialize)]
-struct Package {
-    name: String,
-    dependencies: Vec<Dependency>,
-}
-
-#[derive(Deserialize)]
-struct Dependency {
-    name: String,
-    kind: Option<String>,
-}
-
-pub fn violations(root: &Path) -> Result<Vec<String>> {
-    let cargo = Command::new(env!("CARGO"))
-        .args(["metadata", "--no-deps", "--format-version=1", "--offline"])
-        .current_dir(root)
-        .output()
-        .context("cargo metadata")?;
-    if !cargo.status.success() {
-        bail!("cargo metadata: {}", String::from_utf8_lossy(&cargo.stderr));
-    }
-    let metadata: Metadata = serde_json::from_slice(&cargo.stdout)?;
-    Ok(metadata.packages.iter().flat_map(package_violations).collect())
+pub fn violations(packages: &[Package]) -> Vec<String> {
+    packages.iter().flat_map(package_violations).collect()
 }
 
 fn package_violations(package: &Package) -> Vec<String> {
@@ -132,8 +102,8 @@ mod tests {
     use super::*;
 
     fn package(name: &str, uses: &str) -> Package {
-        let dependency = Dependency { name: uses.into(), kind: None };
-        Package { name: name.into(), dependencies: vec![dependency] }
+        let dependency = Dependency { name: uses.into(), ..Dependency::default() };
+        Package { name: name.into(), dependencies: vec![dependency], ..Package::default() }
     }
 
     #[test]
