@@ -1,7 +1,5 @@
-//! Definitions from the test data of public projects, in `NOVACRON_DATA` or `../shared/data`.
-//! `make nightly AREA=import` runs these tests if that directory exists.
-
-use std::path::PathBuf;
+//! Definitions from the test data of public projects, in `NOVACRON_DATA`.
+//! `make nightly AREA=import` runs these tests if it has the data set `import`.
 
 use novacron_import::{Definition, Firmware, Options, read};
 
@@ -43,10 +41,10 @@ proxmox/qemu-server/simple1.conf 3 768 Bios 1 1 1 a2:c0:43:77:08:a0
 proxmox/qemu-server/snapshots.conf 4 4096 Bios 4 2 2 bc:24:11:a3:da:b1";
 
 fn text_of(file: &str) -> String {
-    let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
-    let default = || package.join("../../../shared/data");
-    let root = std::env::var_os("NOVACRON_DATA").map_or_else(default, PathBuf::from);
-    std::fs::read_to_string(root.join("import").join(file)).unwrap()
+    let data = std::env::var_os("NOVACRON_DATA").expect("NOVACRON_DATA names the public data");
+    let set = std::env::split_paths(&data).map(|root| root.join("import")).find(|set| set.is_dir());
+    let set = set.expect("`make data` downloads the data set \"import\"");
+    std::fs::read_to_string(set.join(file)).unwrap()
 }
 
 fn definition_of(file: &str) -> Definition {

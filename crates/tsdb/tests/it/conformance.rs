@@ -53,10 +53,12 @@ fn a_wrong_value_label_or_step_fails_its_case() {
 
 /// Prints the table in `docs/promql.md`.
 #[test]
-#[ignore = "needs Prometheus's test cases in NOVACRON_DATA or ../shared/data"]
+#[ignore = "needs Prometheus's test cases in NOVACRON_DATA"]
 fn no_case_of_prometheus_fails() {
-    let data = std::env::var_os("NOVACRON_DATA").unwrap_or("../../../shared/data".into());
-    let files = std::fs::read_dir(PathBuf::from(data).join("promql")).unwrap();
+    let data = std::env::var_os("NOVACRON_DATA").expect("NOVACRON_DATA names the public data");
+    let set = std::env::split_paths(&data).map(|root| root.join("promql")).find(|set| set.is_dir());
+    let set = set.expect("`make data` downloads the data set \"promql\"");
+    let files = std::fs::read_dir(set).unwrap();
     let mut files: Vec<PathBuf> = files.map(|entry| entry.unwrap().path()).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "test"));
     files.sort();

@@ -21,7 +21,8 @@ struct Exchange {
 
 fn path(name: &str) -> PathBuf {
     let data = std::env::var_os("NOVACRON_DATA").expect("NOVACRON_DATA names the public data");
-    PathBuf::from(data).join("winrm").join(name)
+    let set = std::env::split_paths(&data).map(|root| root.join("winrm")).find(|set| set.is_dir());
+    set.expect("`make data` downloads the data set \"winrm\"").join(name)
 }
 
 fn read(name: &str) -> String {
