@@ -13,7 +13,7 @@ XTASK := $(CARGO_TARGET_DIR)/debug/xtask
 RELEASE_BINARY := $(CARGO_TARGET_DIR)/release/novacron
 
 .PHONY: help demo demo-stop demo-clean bench-models setup console build release package install uninstall \
-	test nightly check audit fix docs bench
+	build-xtask test nightly data check audit fix docs bench
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
@@ -55,11 +55,21 @@ install: ## install or upgrade NovaCron on this machine (sudo make install; PREF
 uninstall: ## uninstall it; data is kept unless PURGE=1
 	@packaging/uninstall-system
 
-test: ## run the checks and tests that every change must pass
-	@setup/test
+# Builds little more than xtask, with the features of `build`: cargo resolves those of the tests only
+# if an example is selected, and this one has few dependencies.
+build-xtask:
+	@setup/install build
+	@$(CARGO) build --locked --workspace --bin xtask --example models
 
-nightly: ## run all tests at full length (AREA=NAME for one area)
-	@setup/nightly $(AREA)
+test: build-xtask ## run the checks and tests that every change must pass
+	@$(XTASK) test
+
+nightly: build-xtask ## run all tests at full length (AREA=NAME for one area)
+	@$(XTASK) nightly $(AREA)
+
+data: build-xtask ## download the public data sets into NOVACRON_DATA (SETS selects some)
+	@setup/install data
+	@$(XTASK) data fetch $(SETS)
 
 check: build ## check formatting, lints, scripts, architecture rules and generated docs
 	cargo fmt --all --check

@@ -178,7 +178,7 @@ fn lock(dir: &Path, guest: Guest) -> Result<File> {
     Ok(file)
 }
 
-fn cache_dir() -> Result<PathBuf> {
+pub fn cache_dir() -> Result<PathBuf> {
     let set = |name: &str| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     set("NOVACRON_CACHE")
         .or_else(|| set("XDG_CACHE_HOME").map(|dir| dir.join("novacron")))

@@ -2,8 +2,10 @@
 
 mod bench;
 mod cluster;
+mod data;
 mod docs;
 mod guest;
+mod testing;
 mod tidy;
 mod workspace;
 
@@ -14,6 +16,11 @@ use clap::Parser;
 #[derive(Parser)]
 #[command(name = "xtask", about = "Development tasks")]
 enum Command {
+    /// Runs the checks and tests that every change must pass.
+    Test(testing::TestArgs),
+    /// Runs every test at full length, or those of one area. With `CI` set, a skipped phase fails
+    /// the run.
+    Nightly(testing::NightlyArgs),
     /// Checks crate layers, file and function sizes, module comments and other rules of
     /// ARCHITECTURE.md.
     Tidy,
@@ -25,15 +32,21 @@ enum Command {
     Cluster(cluster::Args),
     /// Builds a guest for tests and demos if it is not cached; its path is the last line.
     Guest(guest::Args),
+    /// Manages the public data sets that some tests and benchmarks read.
+    #[command(subcommand)]
+    Data(data::Command),
 }
 
 fn main() -> ExitCode {
     let done = match Command::parse() {
+        Command::Test(args) => testing::run_test(&args),
+        Command::Nightly(args) => testing::run_nightly(&args),
         Command::Tidy => tidy::run(),
         Command::Bench(args) => bench::run(&args),
         Command::Docs(args) => docs::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Guest(args) => guest::run(&args),
+        Command::Data(command) => data::run(&command),
     };
     if let Err(error) = done {
         eprintln!("xtask: {error:#}");
