@@ -9,17 +9,38 @@ permissions:
   contents: read
 
 jobs:
+  areas:
+    runs-on: ubuntu-latest
+    container: rust:1.95-bookworm
+    timeout-minutes: 15
+    outputs:
+      matrix: ${{ steps.list.outputs.matrix }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - id: list
+        run: |
+          matrix=$(cargo xtask nightly --list --json)
+          echo "matrix=$matrix" >> "$GITHUB_OUTPUT"
+
   test:
+    name: ${{ matrix.area }}
+    needs: areas
     strategy:
       fail-fast: false
       matrix:
-        area: [api, cluster, compute, console, identity, migration, network, node, release, simulation, storage]
+        include: ${{ fromJSON(needs.areas.outputs.matrix) }}
     runs-on: ubuntu-latest
     container:
       image: rust:1.95-bookworm
       # As in the gate. The release area also starts a Docker daemon, which creates cgroups.
       options: --privileged --init --cgroupns=host
     timeout-minutes: 240
+    env:
+      # A skipped phase fails the run.
+      CI: "true"
+      NOVACRON_DATA: /tmp/novacron-data
     steps:
       - uses: actions/checkout@v4
         with:
@@ -34,12 +55,13 @@ jobs:
             /usr/local/cargo/registry
           key: novacron-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'console/package-lock.json', 'setup/node/package-lock.json') }}
           restore-keys: novacron-
-      - if: matrix.area == 'release'
-        uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update -qq
+      - if: join(matrix.data, ' ') != ''
+        run: make data SETS="${{ join(matrix.data, ' ') }}"
       - run: make nightly AREA=${{ matrix.area }}
 
   audit:
