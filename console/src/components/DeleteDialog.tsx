@@ -7,7 +7,8 @@ import { allOf, forEachOf } from '../api/batch'
 import { displayKind } from '../api/kinds'
 import type { ObjectRef } from '../api/types'
 import { Dialog } from './Dialog'
-import { TextField } from './Field'
+import { Checkbox } from './form/Checkbox'
+import { TextField } from './form/Field'
 import { count } from './format'
 import { notify, notifyError } from './notices'
 import { Skeleton } from './Page'
@@ -96,14 +97,7 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
       {kept.length > 0 && <p className="mt-4">Skipped because protected: {kept.join(', ')}.</p>}
       {unprotect && <p className="mt-4 text-warn">{subject} is protected against deletion.</p>}
       {needsForce && (
-        <label className="mt-4 flex items-start gap-2">
-          <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={force} onChange={(event) => setForce(event.target.checked)} />
-          <span>
-            {hasUsers
-              ? 'Also delete its users; their resources are kept'
-              : `${running.length === 1 ? `${running[0]} is` : `${running.length} are`} running: force off and delete`}
-          </span>
-        </label>
+        <Checkbox multiline className="mt-4" label={hasUsers ? 'Also delete its users; their resources are kept' : `${running.length === 1 ? `${running[0]} is` : `${running.length} are`} running: force off and delete`} checked={force} onChange={setForce} />
       )}
       {phrase && (
         <div className="mt-4">

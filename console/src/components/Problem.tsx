@@ -34,3 +34,9 @@ export function sentence(text: string): string {
   const first = text.charAt(0).toUpperCase() + text.slice(1)
   return /[.!?]$/.test(first) ? first : `${first}.`
 }
+
+/** Why an object has failed or is waiting. */
+export function Reason({ text, failed }: { text?: string | null; failed: boolean }) {
+  if (!text) return null
+  return <p className={`mb-3 rounded-md px-3 py-2 wrap-anywhere ${failed ? 'bg-bad-soft text-bad' : 'bg-warn-soft text-warn'}`}>{sentence(text)}</p>
+}

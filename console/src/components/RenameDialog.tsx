@@ -3,8 +3,8 @@ import { TextCursorInput } from 'lucide-react'
 import { useState } from 'react'
 import { rename } from '../api/actions'
 import type { ObjectRef } from '../api/types'
-import { TextField } from './Field'
-import { errorAt, FormDialog } from './FormDialog'
+import { TextField } from './form/Field'
+import { errorAt, FormDialog } from './form/FormDialog'
 
 interface Props {
   target: ObjectRef

@@ -1,6 +1,8 @@
 // Cells that several lists share.
+import { Link } from '@tanstack/react-router'
+import type { ReactNode } from 'react'
 import type { AnyObject } from '../api/types'
-import { age, dateTime } from './format'
+import { age, dateTime, span } from './format'
 import { useNow } from './hooks'
 import type { Column } from './table/columns'
 
@@ -40,4 +42,13 @@ export function ageColumn<T extends AnyObject>(): Column<T> {
     id: 'age', title: 'Age', width: '5rem', right: true, choice: 'shown', sort: (row) => -Date.parse(row.meta.created),
     cell: (row) => <Age from={row.meta.created} />,
   }
+}
+
+export function Ago({ time }: { time?: string | null }) {
+  const now = useNow()
+  return time ? <span title={dateTime(time)}>{span(now - Date.parse(time))} ago</span> : <Dash />
+}
+
+export function PageLink({ to, children }: { to: string; children: ReactNode }) {
+  return <Link to={to} className="link">{children}</Link>
 }

@@ -79,3 +79,14 @@ export function count(n: number, singular: string, plural = `${singular}s`): str
 export function words(text: string): string {
   return text.replaceAll('_', ' ')
 }
+
+/** A duration in the largest unit that divides it: `90m`. */
+export function interval(seconds: number | null | undefined): string {
+  if (!seconds) return ''
+  const units: [number, string][] = [[86_400, 'd'], [3600, 'h'], [60, 'm']]
+  const [factor, unit] = units.find(([size]) => seconds % size === 0) ?? [1, 's']
+  return `${seconds / factor}${unit}`
+}
+
+/** As `interval`, for a field in which zero differs from no value. */
+export const durationFlag = (seconds: number | undefined): string => (seconds === 0 ? '0s' : interval(seconds))

@@ -47,3 +47,8 @@ export function useNotices(): Notice[] {
     () => notices,
   )
 }
+
+/** Reports whether a request without a form was accepted. `what` is a noun phrase: "the prune of vault". */
+export function announce(what: string, request: Promise<unknown>): void {
+  request.then(() => notify({ tone: 'ok', title: `Started ${what}` }), (error: unknown) => notifyError(`Cannot start ${what}`, error))
+}

@@ -2,8 +2,8 @@
 import { useNavigate } from '@tanstack/react-router'
 import { useState } from 'react'
 import { createProject } from '../../api/actions'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 
 export function CreateProject({ onClose }: { onClose: () => void }) {
   const navigate = useNavigate()

@@ -1,9 +1,9 @@
 // A log viewer with search, follow and download.
 import { Download } from 'lucide-react'
-import { useEffect, useRef, useState } from 'react'
-import type { ReactNode } from 'react'
+import { useEffect, useRef, useState, type ReactNode } from 'react'
 import { logPath } from '../../api/actions'
 import { CommandLine } from '../Copy'
+import { Checkbox } from '../form/Checkbox'
 import { Empty, Skeleton } from '../Page'
 import { ProblemBox } from '../Problem'
 import { useListState } from '../table/listState'
@@ -38,10 +38,7 @@ export function LogView({ object, name, source, command, children }: Props) {
           type="search" className="input w-56" placeholder="Search" aria-label="Search the log" data-filter="" value={q}
           onChange={(event) => set({ q: event.target.value })}
         />
-        <label className="flex items-center gap-2">
-          <input type="checkbox" className="size-4 accent-accent" checked={follow} onChange={(event) => setFollow(event.target.checked)} />
-          Follow
-        </label>
+        <Checkbox label="Follow" checked={follow} onChange={setFollow} />
         <a className="btn ml-auto" href={logPath(object, source, WHOLE, false)} download={`${file}.log`}>
           <Download size={14} aria-hidden="true" /> Download
         </a>

@@ -1,11 +1,12 @@
 // The form that creates or changes an alert route.
-import { useState } from 'react'
 import { createObject, patchSpec } from '../../api/monitoring'
 import type { AlertRoute } from '../../api/types'
 import { shellQuote } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { splitList } from '../../components/form/parse'
+import { useForm } from '../../components/form/useForm'
 import { formatLabels, labelPatch, parseLabels, SEVERITIES } from './alerts'
 
 const RECEIVERS = [
@@ -15,11 +16,9 @@ const RECEIVERS = [
   { value: 'alertmanager', label: 'Alertmanager', example: 'http://alertmanager.example.org:9093' },
 ]
 
-const items = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
-
 export function RouteForm({ project, route, onClose }: { project: string; route?: AlertRoute; onClose: () => void }) {
   const old = route?.spec
-  const [form, setForm] = useState({
+  const { values: form, bind } = useForm({
     name: route?.meta.name ?? '', receiver: old?.receiver ?? 'webhook', url: '', username: old?.username ?? '', password: '',
     to: old?.to?.join(', ') ?? '', from: old?.from ?? '', matchers: formatLabels(old?.matchers), min_severity: old?.min_severity ?? 'warning',
     group_by: (old?.group_by ?? ['alertname']).join(', '), group_wait: `${old?.group_wait ?? 30}s`, repeat_interval: old ? `${old.repeat_interval ?? 0}s` : '4h',
@@ -30,22 +29,19 @@ export function RouteForm({ project, route, onClose }: { project: string; route?
     const none = route ? null : undefined
     const { name, ...fields } = form
     const spec = {
-      ...fields, url: form.url || undefined, password: form.password || undefined, username: form.username || none, group_by: items(form.group_by),
-      to: isMail ? items(form.to) : none, from: isMail ? form.from : none, matchers: route ? labelPatch(old?.matchers, form.matchers) : parseLabels(form.matchers),
+      ...fields, url: form.url || undefined, password: form.password || undefined, username: form.username || none, group_by: splitList(form.group_by),
+      to: isMail ? splitList(form.to) : none, from: isMail ? form.from : none, matchers: route ? labelPatch(old?.matchers, form.matchers) : parseLabels(form.matchers),
     }
     return route ? patchSpec('alert-route', route, spec) : createObject('alert-route', project, name, spec)
   }
-  const receiver = isMail ? `--smtp URL --to ${shellQuote(items(form.to).join(','))} --from ${shellQuote(form.from)}` : `--${form.receiver} URL`
+  const receiver = isMail ? `--smtp URL --to ${shellQuote(splitList(form.to).join(','))} --from ${shellQuote(form.from)}` : `--${form.receiver} URL`
   return (
     <FormDialog
       title={route ? `Change route ${form.name}` : 'Create an alert route'} submit={route ? 'Save' : 'Create'} onSubmit={save} onClose={onClose}
       disabled={!route && (!form.name || !form.url)}
     >
       {(problem) => {
-        const field = (key: keyof typeof form) => ({
-          value: form[key], error: errorAt(problem, key === 'name' ? 'meta.name' : `spec.${key}`),
-          onChange: (event: { target: { value: string } }) => setForm({ ...form, [key]: event.target.value }),
-        })
+        const field = (key: keyof typeof form) => bind(key, problem, key === 'name' ? 'meta.name' : `spec.${key}`)
         return (
           <>
             <div className="grid grid-cols-2 gap-4">

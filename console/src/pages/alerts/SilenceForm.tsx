@@ -1,17 +1,16 @@
 // The form for a new silence.
-import { useState } from 'react'
 import { createObject } from '../../api/monitoring'
 import type { Alert } from '../../api/types'
 import { shellQuote } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 import { readQuantity } from '../../components/quantity'
 import { formatLabels, parseLabels } from './alerts'
 
 export function SilenceForm({ project, alert, onClose }: { project: string; alert?: Alert; onClose: () => void }) {
-  const [form, setForm] = useState({ matchers: formatLabels(alert?.spec.labels), duration: '2h', comment: '' })
-  const set = (change: Partial<typeof form>) => setForm({ ...form, ...change })
+  const { values: form, bind } = useForm({ matchers: formatLabels(alert?.spec.labels), duration: '2h', comment: '' })
   const seconds = readQuantity(form.duration, 'duration')
   const matchers = parseLabels(form.matchers)
   const save = () => {
@@ -25,13 +24,12 @@ export function SilenceForm({ project, alert, onClose }: { project: string; aler
         <>
           <TextField
             label="Labels to match" data-autofocus="" placeholder="alertname=node-down, node=n2" hint="An alert must have all of them. * matches any text."
-            value={form.matchers} error={errorAt(problem, 'spec.matchers')} onChange={(event) => set({ matchers: event.target.value })}
+            {...bind('matchers', problem, 'spec.matchers')}
           />
           <TextField
-            label="Duration" value={form.duration} error={typeof seconds === 'string' ? seconds : errorAt(problem, 'spec.ends')}
-            onChange={(event) => set({ duration: event.target.value })}
+            label="Duration" {...bind('duration')} error={typeof seconds === 'string' ? seconds : errorAt(problem, 'spec.ends')}
           />
-          <TextField label="Comment" value={form.comment} error={errorAt(problem, 'spec.comment')} onChange={(event) => set({ comment: event.target.value })} />
+          <TextField label="Comment" {...bind('comment', problem, 'spec.comment')} />
           <CommandLine text={['novacron alert silence', ...flags, `--for ${shellQuote(form.duration)}`].join(' ')} />
         </>
       )}

@@ -1,12 +1,13 @@
 // The form that creates or edits a scaling group.
 import { useState } from 'react'
 import type { Problem } from '../../api/client'
-import { useList } from '../../api/queries'
 import type { ScalingGroup } from '../../api/types'
+import { PageLink } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
-import { choices, PageLink, useForm, type Form } from '../backups/parts'
+import { choices, useNames } from '../../components/form/choices'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm, type Form } from '../../components/form/useForm'
 import { createObject } from '../backups/requests'
 import { groupCommand, groupForm, groupSpec, type GroupForm } from './forms'
 import { patchUnlessEdited } from './requests'
@@ -16,8 +17,8 @@ export const PREDICTIVE = [{ value: 'off', label: 'Off' }, { value: 'forecast_on
 
 export function GroupDialog({ project, group, onClose }: { project: string; group?: ScalingGroup; onClose: () => void }) {
   const [old] = useState(group)
-  const templates = (useList('template', project).data?.items ?? []).map(({ meta }) => meta.name).sort()
-  const balancers = (useList('load-balancer', project).data?.items ?? []).map(({ meta }) => meta.name).sort()
+  const templates = useNames('template', project)
+  const balancers = useNames('load-balancer', project)
   const form = useForm(groupForm(old))
   const { bind } = form
   const values = { ...form.values, template: form.values.template || (templates[0] ?? '') }

@@ -1,8 +1,8 @@
 // The editable lists of a policy's targets, steps and schedules.
 import { X } from 'lucide-react'
 import type { ChangeEvent, ReactNode } from 'react'
-import { SelectField, TextField } from '../../components/Field'
-import type { Form } from '../backups/parts'
+import { SelectField, TextField } from '../../components/form/Field'
+import type { Form } from '../../components/form/useForm'
 import { isQuery, type GroupForm } from './forms'
 
 const METRICS = [

@@ -5,20 +5,24 @@ import { refOf } from '../../api/refs'
 import type { Template } from '../../api/types'
 import { useProject } from '../../app/project'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
+import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
+import { Checkbox } from '../../components/form/Checkbox'
+import { choices, useNames } from '../../components/form/choices'
+import { DialogButton } from '../../components/form/DialogButton'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { numberField, quantityField } from '../../components/form/parse'
+import { useForm } from '../../components/form/useForm'
 import { bytes, dateTime } from '../../components/format'
-import { FormDialog } from '../../components/FormDialog'
 import { Empty } from '../../components/Page'
-import { quantityField } from '../../components/quantityField'
+import { Reason } from '../../components/Problem'
 import { RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { commandLine } from '../backups/forms'
-import { Check, choices, DialogButton, Reason, Rows, useForm, useNames } from '../backups/parts'
+import { Rows } from '../../components/table/Rows'
 import { createObject, projectOf } from '../backups/requests'
-import { numberField } from './forms'
 import { patchUnlessEdited } from './requests'
 
 const COLUMNS: Column<Template>[] = [
@@ -51,7 +55,7 @@ export function TemplatesPage() {
 function TemplateDialog({ project, template, onClose }: { project: string; template?: Template; onClose: () => void }) {
   const [old] = useState(template)
   const vms = useNames('vm', project)
-  const images = (useList('image', project).data?.items ?? []).map(({ meta }) => meta.name).sort()
+  const images = useNames('image', project)
   const { values, set, bind } = useForm({ name: old?.meta.name ?? '', from: '', copy: true, image: '', cpus: '', memory: '' })
   const { name, from, copy, image, cpus, memory } = values
   const submit = async () => {
@@ -68,7 +72,7 @@ function TemplateDialog({ project, template, onClose }: { project: string; templ
         <>
           {template ? <Versions template={template} /> : <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />}
           <SelectField label="Copy a VM" options={choices(vms, 'No')} {...bind('from', problem, 'spec.from')} />
-          {from ? <Check label="Copy its disks" checked={copy} onChange={(checked) => set({ copy: checked })} /> : (
+          {from ? <Checkbox label="Copy its disks" checked={copy} onChange={(checked) => set({ copy: checked })} /> : (
             <div className="grid grid-cols-3 gap-3">
               <SelectField label="Image" options={choices(images, old ? 'Unchanged' : 'Choose')} {...bind('image', problem, 'spec.vm.image')} />
               <TextField label="CPUs" inputMode="numeric" placeholder={old && String(old.spec.vm.cpus)} {...bind('cpus', problem, 'spec.vm.cpus')} />

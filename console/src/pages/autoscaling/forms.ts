@@ -1,9 +1,8 @@
 // Converts between the form of a scaling group, its spec, and the equivalent CLI line.
-import { Problem } from '../../api/client'
 import type { ScalingGroup } from '../../api/types'
-import { bytesFlag } from '../../components/format'
-import { quantityField } from '../../components/quantityField'
-import { commandLine, interval } from '../backups/forms'
+import { commandLine } from '../../components/command'
+import { numberField, quantityField, splitList } from '../../components/form/parse'
+import { bytesFlag, durationFlag, interval } from '../../components/format'
 
 export type Policy = ScalingGroup['spec']['policy']
 
@@ -14,7 +13,6 @@ export interface ScheduleRow { days: string; from: string; until: string; zone: 
 export type GroupForm = ReturnType<typeof groupForm>
 
 const shown = (value: number | null | undefined): string => String(value ?? '')
-const duration = (seconds: number | undefined): string => (seconds === 0 ? '0s' : interval(seconds))
 
 export const isQuery = (metric: string): boolean => metric.endsWith('query')
 
@@ -35,21 +33,13 @@ export function groupForm(group?: ScalingGroup) {
     name: text(group?.meta.name), template: text(spec?.template), version: shown(spec?.template_version), balancer: text(spec?.load_balancer), backend: text(spec?.backend),
     min: shown(policy?.min ?? 1), max: shown(policy?.max ?? 4), size: shown(policy?.size), warm: shown(spec?.warm), ...ruleRows(policy),
     predictive: text(policy?.predictive, 'off'), season: interval(policy?.season),
-    interval: duration(policy?.interval), window: duration(policy?.window), stabilization: duration(policy?.stabilization),
-    outCooldown: duration(policy?.scale_out_cooldown), inCooldown: duration(policy?.scale_in_cooldown),
+    interval: durationFlag(policy?.interval), window: durationFlag(policy?.window), stabilization: durationFlag(policy?.stabilization),
+    outCooldown: durationFlag(policy?.scale_out_cooldown), inCooldown: durationFlag(policy?.scale_in_cooldown),
     maxCpus: shown(policy?.vertical?.max_cpus), maxMemory: policy?.vertical?.max_memory ? bytesFlag(policy.vertical.max_memory) : '', utilization: shown(policy?.vertical?.utilization),
     spread: text(spec?.spread, 'node'), check: text(spec?.health.check, 'auto'),
-    warmUp: duration(spec?.health.warm_up), startupTimeout: duration(spec?.health.startup_timeout), unhealthyTimeout: duration(spec?.health.timeout),
-    batch: shown(spec?.rollout.batch), pause: duration(spec?.rollout.pause), maxFailures: shown(spec?.rollout.max_failures),
+    warmUp: durationFlag(spec?.health.warm_up), startupTimeout: durationFlag(spec?.health.startup_timeout), unhealthyTimeout: durationFlag(spec?.health.timeout),
+    batch: shown(spec?.rollout.batch), pause: durationFlag(spec?.rollout.pause), maxFailures: shown(spec?.rollout.max_failures),
   }
-}
-
-/** Returns `undefined` for an empty field, and throws a problem that names the API `field` for other text. */
-export function numberField(field: string, text: string): number | undefined {
-  if (!text.trim()) return undefined
-  const value = Number(text.trim().replace(/%$/, ''))
-  if (!Number.isFinite(value)) throw new Problem({ status: 0, code: 'invalid', message: `"${text}" is not a number`, field })
-  return value
 }
 
 /** The spec of a new group, or a merge patch that also resets what the form has cleared. */
@@ -71,7 +61,7 @@ export function groupSpec(form: GroupForm, isPatch: boolean): object {
       targets: form.targets.map((row) => ({ ...signal(row), value: numberField('spec.policy.targets', row.value) })),
       steps: form.steps.map((row) => ({ ...signal(row), above: inStep(row.above), below: inStep(row.below), change: inStep(row.change) })),
       schedules: form.schedules.map(({ days, from, until, zone, min }) => ({
-        days: days.toLowerCase().split(/[\s,]+/).filter(Boolean), from, until, time_zone: zone.trim() || undefined, min: numberField('spec.policy.schedules', min),
+        days: splitList(days.toLowerCase()), from, until, time_zone: zone.trim() || undefined, min: numberField('spec.policy.schedules', min),
       })),
       predictive: form.predictive, season: time('policy.season', form.season), vertical: form.maxCpus || form.maxMemory ? vertical : absent,
       interval: time('policy.interval', form.interval), window: time('policy.window', form.window), stabilization: time('policy.stabilization', form.stabilization),

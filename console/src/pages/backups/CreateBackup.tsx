@@ -1,10 +1,13 @@
 // The form for a new backup.
+import { PageLink } from '../../components/cells'
+import { commandLine, repeated } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
-import { quantityField } from '../../components/quantityField'
-import { commandLine, items, repeated } from './forms'
-import { Check, choices, PageLink, useForm, useNames } from './parts'
+import { Checkbox } from '../../components/form/Checkbox'
+import { choices, useNames } from '../../components/form/choices'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { quantityField, splitList } from '../../components/form/parse'
+import { useForm } from '../../components/form/useForm'
 import { createObject, timestamped } from './requests'
 
 export function NoRepository({ project }: { project: string }) {
@@ -17,7 +20,7 @@ export function CreateBackup({ project, vm: given = '', onClose }: { project: st
   const vm = values.vm || (vms[0] ?? '')
   const repository = values.repository || (repositories[0] ?? '')
   const submit = () => createObject('backup', project, values.name || timestamped(vm), {
-    vm, repository, rescan: values.rescan, pinned: values.pinned, exclude_disks: items(values.excludeDisks),
+    vm, repository, rescan: values.rescan, pinned: values.pinned, exclude_disks: splitList(values.excludeDisks),
     bandwidth: quantityField('spec.bandwidth', values.bandwidth, 'bandwidth'),
   })
   const command = commandLine(['backup', 'create', vm], [
@@ -32,8 +35,8 @@ export function CreateBackup({ project, vm: given = '', onClose }: { project: st
           <TextField label="Name" placeholder="The VM's name and the time" {...bind('name', problem, 'meta.name')} />
           <TextField label="Bandwidth limit per second" placeholder="Unlimited" {...bind('bandwidth', problem, 'spec.bandwidth')} />
           <TextField label="Excluded disks" placeholder="None" {...bind('excludeDisks', problem, 'spec.exclude_disks')} />
-          <Check label="Pin it, so that it cannot be deleted" checked={values.pinned} onChange={(pinned) => set({ pinned })} />
-          <Check label="Read all data, not only the changed blocks" checked={values.rescan} onChange={(rescan) => set({ rescan })} />
+          <Checkbox label="Pin it, so that it cannot be deleted" checked={values.pinned} onChange={(pinned) => set({ pinned })} />
+          <Checkbox label="Read all data, not only the changed blocks" checked={values.rescan} onChange={(rescan) => set({ rescan })} />
           <CommandLine text={command} />
         </>
       )}

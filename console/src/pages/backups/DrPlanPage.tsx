@@ -1,19 +1,22 @@
 // One DR plan: its RPO and RTO, its recovery points, and its tests and failovers.
 import { useParams } from '@tanstack/react-router'
 import type { ReactNode } from 'react'
-import { Problem } from '../../api/client'
 import { useObject } from '../../api/queries'
 import type { DrPlan } from '../../api/types'
-import { Dash } from '../../components/cells'
+import { Ago, Dash, PageLink } from '../../components/cells'
+import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
-import { TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
-import { count, dateTime, span } from '../../components/format'
+import { DialogButton } from '../../components/form/DialogButton'
+import { TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { validationError } from '../../components/form/parse'
+import { useForm } from '../../components/form/useForm'
+import { count, dateTime, interval, span } from '../../components/format'
 import { DetailList, Loaded, Page, Panel } from '../../components/Page'
+import { Reason } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
+import { Rows } from '../../components/table/Rows'
 import { PlanDialog, Rpo } from './DrPlansPage'
-import { commandLine, interval } from './forms'
-import { Ago, DialogButton, PageLink, Reason, Rows, useForm } from './parts'
 import { projectOf, startVerb } from './requests'
 
 type Run = NonNullable<DrPlan['status']['run']>
@@ -60,7 +63,7 @@ function RunDialog({ plan, verb, onClose }: { plan: DrPlan; verb: 'test' | 'fail
   const before = Number.isNaN(time) ? '' : new Date(time).toISOString()
   const vms = count(plan.spec.vms.length, 'VM')
   const submit = () => {
-    if (values.before && !before) throw new Problem({ status: 0, code: 'invalid', message: 'enter a date and a time', field: 'before' })
+    if (values.before && !before) throw validationError('before', 'enter a date and a time')
     return startVerb('dr-plan', plan, verb, { before: before || undefined })
   }
   return (

@@ -4,10 +4,14 @@ import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
 import type { DrPlan } from '../../api/types'
 import { useProject } from '../../app/project'
-import { Dash } from '../../components/cells'
+import { Ago, Dash, PageLink } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextArea, TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { choices, useNames } from '../../components/form/choices'
+import { DialogButton } from '../../components/form/DialogButton'
+import { SelectField, TextArea, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 import { span } from '../../components/format'
 import { useNow } from '../../components/hooks'
 import { Empty } from '../../components/Page'
@@ -17,7 +21,6 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { NoRepository } from './CreateBackup'
 import { planCommand, planForm, planSpec } from './forms'
-import { Ago, Check, choices, DialogButton, PageLink, useForm, useNames } from './parts'
 import { createObject, patchSpec, projectOf } from './requests'
 
 const href = (plan: DrPlan): string => `/p/${projectOf(plan)}/dr-plans/${plan.meta.name}`
@@ -65,7 +68,7 @@ export function PlanDialog({ project, plan, onClose }: { project: string; plan?:
             <TextField label="RPO target" placeholder="None" {...bind('rpoTarget', problem, 'spec.rpo_target')} />
             <TextField label="Boot timeout" placeholder="5m" {...bind('bootTimeout', problem, 'spec.boot_timeout')} />
           </div>
-          <Check label="Instant: boot from the repository while the disks fill in" checked={form.instant} onChange={(instant) => set({ instant })} />
+          <Checkbox label="Instant: boot from the repository while the disks fill in" checked={form.instant} onChange={(instant) => set({ instant })} />
           {!old && <CommandLine text={planCommand(form)} stacked />}
         </>
       )}

@@ -2,11 +2,13 @@
 import { useState } from 'react'
 import type { BackupPolicy } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { choices, useNames } from '../../components/form/choices'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 import { NoRepository } from './CreateBackup'
 import { DAYS, policyCommand, policyForm, policySpec, RULES } from './forms'
-import { Check, choices, useForm, useNames } from './parts'
 import { createObject, patchSpec } from './requests'
 
 const capitalized = (word: string): string => word.charAt(0).toUpperCase() + word.slice(1)
@@ -35,7 +37,7 @@ export function PolicyDialog({ project, policy, onClose }: { project: string; po
           <TextField label="Repeat every" placeholder="Once a day" hint="From 1m to 12h" {...bind('every', problem, 'spec.schedule.every')} />
           <fieldset className="flex flex-wrap gap-x-3">
             <legend className="mb-1 font-medium">Only on</legend>
-            {DAYS.map((day) => <Check key={day} label={capitalized(day)} checked={form.days.includes(day)} onChange={(on) => toggleDay(day, on)} />)}
+            {DAYS.map((day) => <Checkbox key={day} label={capitalized(day)} checked={form.days.includes(day)} onChange={(on) => toggleDay(day, on)} />)}
           </fieldset>
           <div className="grid grid-cols-3 gap-3">
             {RULES.map((rule) => <TextField key={rule} label={`Keep ${rule}`} inputMode="numeric" {...bind(rule, problem, `spec.keep.${rule}`)} />)}
@@ -43,8 +45,8 @@ export function PolicyDialog({ project, policy, onClose }: { project: string; po
             <TextField label="Quota" placeholder="Unlimited" {...bind('quota', problem, 'spec.quota')} />
             <TextField label="Boot timeout" placeholder="5m" {...bind('bootTimeout', problem, 'spec.boot_timeout')} />
           </div>
-          <Check label="Scrub: read all data back at intervals" checked={form.scrub} onChange={(scrub) => set({ scrub })} />
-          <Check label="Boot new backups without a network" checked={form.bootTest} onChange={(bootTest) => set({ bootTest })} />
+          <Checkbox label="Scrub: read all data back at intervals" checked={form.scrub} onChange={(scrub) => set({ scrub })} />
+          <Checkbox label="Boot new backups without a network" checked={form.bootTest} onChange={(bootTest) => set({ bootTest })} />
           {!old && <CommandLine text={policyCommand(form)} stacked />}
         </>
       )}

@@ -4,10 +4,10 @@ import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
 import type { BackupPolicy, PrunePreview } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { FormDialog } from '../../components/FormDialog'
+import { FormDialog } from '../../components/form/FormDialog'
 import { count } from '../../components/format'
 import { Loaded } from '../../components/Page'
-import { Rows } from './parts'
+import { Rows } from '../../components/table/Rows'
 import { projectOf, startVerb } from './requests'
 
 export function PruneDialog({ policy, onClose }: { policy: BackupPolicy; onClose: () => void }) {

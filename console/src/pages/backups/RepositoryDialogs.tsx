@@ -1,11 +1,13 @@
 // The forms that create or edit a repository, prune it, copy its backups to another one, and repair them.
 import type { Repository } from '../../api/types'
+import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextArea, TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
-import { quantityField } from '../../components/quantityField'
-import { commandLine } from './forms'
-import { Check, choices, useForm, useNames } from './parts'
+import { Checkbox } from '../../components/form/Checkbox'
+import { choices, useNames } from '../../components/form/choices'
+import { SelectField, TextArea, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { quantityField } from '../../components/form/parse'
+import { useForm } from '../../components/form/useForm'
 import { createObject, patchSpec, startJob } from './requests'
 
 const KINDS = [{ value: 'path', label: 'Directory' }, { value: 's3', label: 'S3 bucket' }]
@@ -38,7 +40,7 @@ export function RepositoryDialog({ repository, onClose }: { repository?: Reposit
               <TextField label="Access key ID" {...bind('accessKey', problem, 'spec.s3.access_key_id')} />
               <TextField label="Secret access key" type="password" autoComplete="new-password" {...bind('secret', problem, 'spec.s3.secret_access_key')} />
               <TextArea label="CA certificate" rows={2} hint="In PEM format, if the nodes do not trust the server's CA" {...bind('ca', problem, 'spec.s3.ca')} />
-              <Check label="The host name starts with the bucket" checked={values.virtualHosted} onChange={(virtualHosted) => set({ virtualHosted })} />
+              <Checkbox label="The host name starts with the bucket" checked={values.virtualHosted} onChange={(virtualHosted) => set({ virtualHosted })} />
             </>
           ) : (
             <TextField label="Path" placeholder="/srv/backups" hint={moved ?? 'Every node must mount the same directory here'} {...bind('path', problem, 'spec.path')} />
@@ -59,7 +61,7 @@ export function PruneRepositoryDialog({ project, repository, onClose }: { projec
       {() => (
         <>
           <p>This frees the space of the data that no backup of this project needs.</p>
-          <Check label="Prune even if the repository lists no backups" checked={values.allowEmpty} onChange={(allowEmpty) => set({ allowEmpty })} />
+          <Checkbox label="Prune even if the repository lists no backups" checked={values.allowEmpty} onChange={(allowEmpty) => set({ allowEmpty })} />
           {values.allowEmpty && <p className="text-bad">Use this only if release 0.2.0 deleted the last backup. Otherwise it can delete data that is still needed.</p>}
           <CommandLine text={commandLine(['backup', 'prune'], [['repository', repository], ['allow-empty', values.allowEmpty]])} />
         </>

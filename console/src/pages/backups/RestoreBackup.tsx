@@ -1,12 +1,16 @@
 // The form that restores a backup: as a new VM or volume, in place, or as a read-only disk of a VM.
 import { useList } from '../../api/queries'
 import type { Backup } from '../../api/types'
+import { commandLine, repeated } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { choices, useNames } from '../../components/form/choices'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { readPairs } from '../../components/form/parse'
+import { NoLabels, SkipDamaged } from '../../components/form/restoreOptions'
+import { useForm } from '../../components/form/useForm'
 import { dateTime } from '../../components/format'
-import { commandLine, readPairs, repeated } from './forms'
-import { Check, choices, NoLabels, SkipDamaged, useForm, useNames } from './parts'
 import { projectOf, startVerb } from './requests'
 import { takenAt } from './Timeline'
 
@@ -70,10 +74,10 @@ export function RestoreBackup({ backup, onClose }: { backup: Backup; onClose: ()
           {isVm && (
             <>
               <TextField label="Network mapping" placeholder="lan=lab" hint="Other NICs keep their networks" {...bind('networks', problem, 'networks')} />
-              <Check label="Without NICs" checked={values.disconnected} onChange={(disconnected) => set({ disconnected })} />
-              <Check label="Start the VM" checked={values.start || values.instant} onChange={(start) => set({ start, instant: start && values.instant })} />
-              <Check label="Instant: boot from the repository while the disks fill in" checked={values.instant} onChange={(instant) => set({ instant })} />
-              {!own && <Check label="Keep the MAC addresses, SMBIOS UUID and cloud-init instance" checked={keepIdentity} onChange={(on) => set({ keepIdentity: on })} />}
+              <Checkbox label="Without NICs" checked={values.disconnected} onChange={(disconnected) => set({ disconnected })} />
+              <Checkbox label="Start the VM" checked={values.start || values.instant} onChange={(start) => set({ start, instant: start && values.instant })} />
+              <Checkbox label="Instant: boot from the repository while the disks fill in" checked={values.instant} onChange={(instant) => set({ instant })} />
+              {!own && <Checkbox label="Keep the MAC addresses, SMBIOS UUID and cloud-init instance" checked={keepIdentity} onChange={(on) => set({ keepIdentity: on })} />}
               <NoLabels checked={noLabels} onChange={(on) => set({ noLabels: on })} />
             </>
           )}

@@ -1,8 +1,8 @@
 // Converts between the forms of policies and DR plans, their specs, and the equivalent CLI lines.
-import { Problem } from '../../api/client'
 import type { BackupPolicy, DrPlan } from '../../api/types'
-import { bytesFlag } from '../../components/format'
-import { quantityField } from '../../components/quantityField'
+import { commandLine, repeated } from '../../components/command'
+import { quantityField, readPairs, splitList, validationError } from '../../components/form/parse'
+import { bytesFlag, interval } from '../../components/format'
 
 export const DAYS = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun'] as const
 export const RULES = ['last', 'hourly', 'daily', 'weekly', 'monthly', 'yearly'] as const
@@ -36,41 +36,10 @@ export interface PlanForm {
   instant: boolean
 }
 
-/** A duration in the largest unit that divides it: `90m`. */
-export function interval(seconds: number | null | undefined): string {
-  if (!seconds) return ''
-  const units: [number, string][] = [[86_400, 'd'], [3600, 'h'], [60, 'm']]
-  const [factor, unit] = units.find(([size]) => seconds % size === 0) ?? [1, 's']
-  return `${seconds / factor}${unit}`
-}
-
-export const items = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
-
-const invalid = (field: string, message: string): Problem => new Problem({ status: 0, code: 'invalid', message, field })
-
-/** Parses `a=b, c=d`. */
-export function readPairs(field: string, text: string): [string, string][] {
-  return items(text.replace(/\s*=\s*/g, '=')).map((item) => {
-    const [key, value, ...rest] = item.split('=')
-    if (!key || value === undefined || rest.length > 0) throw invalid(field, `"${item}" needs one equals sign between two names`)
-    return [key, value]
-  })
-}
-
 /** The API leaves an empty list out. */
 export const listText = (names: string[] | undefined): string => names?.join(', ') ?? ''
 
 export const pairsText = (pairs: [string, string][]): string => pairs.map((pair) => pair.join('=')).join(', ')
-
-const quote = (word: string): string => (/^[\w=:,./+-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)
-
-/** A CLI line. An option is left out if its value is empty or `false`, and is a switch if it is `true`. */
-export function commandLine(words: string[], options: [string, string | boolean][]): string {
-  const flags = options.flatMap(([name, value]) => (value === true ? [`--${name}`] : value ? [`--${name}`, value] : []))
-  return ['novacron', ...words, ...flags].filter(Boolean).map(quote).join(' ')
-}
-
-export const repeated = (name: string, text: string): [string, string][] => items(text.replace(/\s*=\s*/g, '=')).map((item) => [name, item])
 
 export function policyForm(policy?: BackupPolicy): PolicyForm {
   const spec = policy?.spec
@@ -90,13 +59,13 @@ export function policyForm(policy?: BackupPolicy): PolicyForm {
 export function policySpec(form: PolicyForm, old?: BackupPolicy): object {
   const absent = old ? null : undefined
   const count = (rule: (typeof RULES)[number]): [string, number] => {
-    if (!/^\d{0,9}$/.test(form[rule].trim())) throw invalid(`spec.keep.${rule}`, 'enter a whole number')
+    if (!/^\d{0,9}$/.test(form[rule].trim())) throw validationError(`spec.keep.${rule}`, 'enter a whole number')
     return [rule, Number(form[rule])]
   }
   const removed = Object.keys(old?.spec.selector ?? {}).map((key): [string, null] => [key, null])
   return {
     selector: Object.fromEntries<string | null>([...removed, ...readPairs('spec.selector', form.labels)]),
-    repository: form.repository, replicate_to: form.replica || absent, exclude_disks: items(form.excludeDisks),
+    repository: form.repository, replicate_to: form.replica || absent, exclude_disks: splitList(form.excludeDisks),
     schedule: { at: form.at, every: quantityField('spec.schedule.every', form.every, 'duration') ?? absent, days: form.days, time_zone: form.timeZone.trim() },
     keep: Object.fromEntries(RULES.map(count)),
     bandwidth: quantityField('spec.bandwidth', form.bandwidth, 'bandwidth') ?? absent, quota: quantityField('spec.quota', form.quota, 'storage') ?? absent,
@@ -131,7 +100,7 @@ export function planForm(plan?: DrPlan): PlanForm {
   }
 }
 
-const startSteps = (form: PlanForm): string[][] => form.vms.split('\n').map(items).filter((names) => names.length > 0)
+const startSteps = (form: PlanForm): string[][] => form.vms.split('\n').map(splitList).filter((names) => names.length > 0)
 
 export function planSpec(form: PlanForm, old?: DrPlan): object {
   const absent = old ? null : undefined

@@ -1,5 +1,6 @@
 // The form of a new load balancer: its spec, and the equivalent command.
-import { commandLine, readPairs, repeated } from '../backups/forms'
+import { commandLine, repeated } from '../../components/command'
+import { readPairs } from '../../components/form/parse'
 
 export interface BalancerForm {
   name: string

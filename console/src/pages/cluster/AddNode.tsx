@@ -4,9 +4,10 @@ import { createJoinToken } from '../../api/actions'
 import type { MemberRole, NewJoinToken } from '../../api/types'
 import { CopyButton } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
-import { SelectField, TextField } from '../../components/Field'
+import { Checkbox } from '../../components/form/Checkbox'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { count, dateTime } from '../../components/format'
-import { errorAt, FormDialog } from '../../components/FormDialog'
 import { joinTokenSpec, MAX_NODES, parseNodeCount } from './joinToken'
 
 const ROLES: { value: MemberRole; label: string }[] = [
@@ -38,10 +39,7 @@ export function AddNode({ onClose }: { onClose: () => void }) {
             onChange={(event) => setNodes(event.target.value)}
           />
           {(loopback || errorAt(problem, 'loopback', 'spec.loopback')) && (
-            <label className="flex items-center gap-2">
-              <input type="checkbox" className="size-4 accent-accent" checked={loopback} onChange={(event) => setLoopback(event.target.checked)} />
-              All nodes run on this machine
-            </label>
+            <Checkbox label="All nodes run on this machine" checked={loopback} onChange={setLoopback} />
           )}
         </>
       )}

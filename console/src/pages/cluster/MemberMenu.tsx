@@ -4,7 +4,8 @@ import { useState } from 'react'
 import { changeVote, removeMember } from '../../api/actions'
 import type { MemberView } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { FormDialog } from '../../components/form/FormDialog'
 import { Menu } from '../../components/Menu'
 import { notify, notifyError } from '../../components/notices'
 
@@ -42,10 +43,7 @@ function RemoveMember({ name, onClose }: { name: string; onClose: () => void }) 
       {() => (
         <>
           <p>Drain its node first. Its daemon stops and can rejoin only with an empty data directory.</p>
-          <label className="flex items-start gap-2">
-            <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={force} onChange={(event) => setForce(event.target.checked)} />
-            <span>The machine is permanently offline: remove it even if it holds VMs or files.</span>
-          </label>
+          <Checkbox multiline label="The machine is permanently offline: remove it even if it holds VMs or files." checked={force} onChange={setForce} />
           <CommandLine text={`novacron cluster remove ${name}${force ? ' --force' : ''}`} stacked />
         </>
       )}

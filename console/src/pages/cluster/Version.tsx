@@ -3,7 +3,7 @@ import { useState } from 'react'
 import { activateVersion } from '../../api/actions'
 import type { ClusterVersion } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { FormDialog } from '../../components/FormDialog'
+import { FormDialog } from '../../components/form/FormDialog'
 import { notify } from '../../components/notices'
 import { sentence } from '../../components/Problem'
 

@@ -1,11 +1,11 @@
 // The form that adds a query to a saved dashboard, or to a new one.
 import { useNavigate } from '@tanstack/react-router'
-import { useState } from 'react'
 import { createObject, patchSpec } from '../../api/monitoring'
 import { useList } from '../../api/queries'
 import type { Unit } from '../../components/chart/units'
-import { SelectField, TextArea, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { SelectField, TextArea, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 import { chartUnit, UNITS } from './units'
 
 interface Props {
@@ -17,8 +17,7 @@ interface Props {
 }
 
 export function AddPanel({ project, dashboard = '', expr = '', unit = 'number', onClose }: Props) {
-  const [form, setForm] = useState({ dashboard, expr, unit, title: '' })
-  const set = (change: Partial<typeof form>) => setForm({ ...form, ...change })
+  const { values: form, set, bind } = useForm({ dashboard, expr, unit, title: '' })
   const dashboards = useList('dashboard', project).data?.items ?? []
   const navigate = useNavigate()
   const save = async () => {
@@ -33,14 +32,13 @@ export function AddPanel({ project, dashboard = '', expr = '', unit = 'number', 
       {(problem) => (
         <>
           <TextField
-            label="Dashboard" data-autofocus="" list="saved-dashboards" hint="A new name creates a dashboard." value={form.dashboard}
-            error={errorAt(problem, 'meta.name')} onChange={(event) => set({ dashboard: event.target.value })}
+            label="Dashboard" data-autofocus="" list="saved-dashboards" hint="A new name creates a dashboard." {...bind('dashboard', problem, 'meta.name')}
           />
           <datalist id="saved-dashboards">
             {dashboards.map((each) => <option key={each.meta.uid}>{each.meta.name}</option>)}
           </datalist>
-          <TextField label="Title" value={form.title} onChange={(event) => set({ title: event.target.value })} />
-          <TextArea label="Query" rows={3} value={form.expr} onChange={(event) => set({ expr: event.target.value })} />
+          <TextField label="Title" {...bind('title')} />
+          <TextArea label="Query" rows={3} {...bind('expr')} />
           <SelectField label="Panel unit" value={form.unit} options={UNITS} onChange={(event) => set({ unit: chartUnit(event.target.value) })} />
         </>
       )}

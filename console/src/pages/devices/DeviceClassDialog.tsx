@@ -4,8 +4,9 @@ import { cacheObject } from '../../api/cache'
 import { request } from '../../api/client'
 import { listPath, objectPath } from '../../api/kinds'
 import type { DeviceClass } from '../../api/types'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { splitList } from '../../components/form/parse'
 
 function save(name: string, match: string[], existing?: DeviceClass): Promise<DeviceClass> {
   if (!existing) return request('POST', listPath('device-class', ''), { body: { meta: { name }, spec: { match } } })
@@ -17,7 +18,7 @@ export function DeviceClassDialog({ existing, onClose }: { existing?: DeviceClas
   const [name, setName] = useState(existing?.meta.name ?? '')
   const [patterns, setPatterns] = useState(existing?.spec.match.join(', ') ?? '')
   const submit = async (): Promise<void> => {
-    cacheObject('device-class', await save(name, patterns.split(/[\s,]+/).filter(Boolean), existing))
+    cacheObject('device-class', await save(name, splitList(patterns), existing))
   }
   return (
     <FormDialog

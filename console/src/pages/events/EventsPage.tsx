@@ -5,6 +5,7 @@ import { useEvents } from '../../api/queries'
 import type { ClusterEvent } from '../../api/types'
 import { useProject } from '../../app/project'
 import { CommandLine } from '../../components/Copy'
+import { Checkbox } from '../../components/form/Checkbox'
 import { Empty, Loaded, Page } from '../../components/Page'
 import { useListState } from '../../components/table/listState'
 import { EventList } from './EventList'
@@ -17,10 +18,7 @@ export function EventsPage() {
     <Page
       title="Events"
       actions={
-        <label className="flex items-center gap-2">
-          <input type="checkbox" className="size-4 accent-accent" checked={!held} onChange={(event) => setHeld(event.target.checked ? undefined : query.data)} />
-          Follow
-        </label>
+        <Checkbox label="Follow" checked={!held} onChange={(checked) => setHeld(checked ? undefined : query.data)} />
       }
     >
       <Loaded query={query} rows={10}>

@@ -2,7 +2,7 @@
 import { useState, type ReactNode } from 'react'
 import { CommandLine } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
-import { SelectField } from '../../components/Field'
+import { SelectField } from '../../components/form/Field'
 import type { ExportSource } from './exportSources'
 
 interface Props {

@@ -5,7 +5,7 @@ import { exportPath } from '../../api/actions'
 import { objectPath } from '../../api/kinds'
 import { useList } from '../../api/queries'
 import type { Volume } from '../../api/types'
-import { SelectField } from '../../components/Field'
+import { SelectField } from '../../components/form/Field'
 import { ExportDialog } from './ExportDialog'
 import { exportSources } from './exportSources'
 

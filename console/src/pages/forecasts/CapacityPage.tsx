@@ -6,7 +6,7 @@ import { span } from '../../components/format'
 import { useNow } from '../../components/hooks'
 import { Loaded, Meter, Page, Panel } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
-import { Rows } from '../backups/parts'
+import { Rows } from '../../components/table/Rows'
 import { format, type CapacityPlan } from './series'
 
 const REFRESH_MS = 60_000

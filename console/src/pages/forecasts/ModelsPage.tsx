@@ -4,11 +4,10 @@ import { objectPath } from '../../api/kinds'
 import { useList } from '../../api/queries'
 import type { Model } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { SelectField } from '../../components/Field'
+import { SelectField } from '../../components/form/Field'
 import { dateTime, span } from '../../components/format'
-import { notifyError } from '../../components/notices'
+import { announce, notifyError } from '../../components/notices'
 import { DetailList, Loaded, Page, Panel } from '../../components/Page'
-import { announce } from '../backups/parts'
 import { format } from './series'
 
 const INTERVALS = [0, 600, 3600, 86_400, 604_800]

@@ -2,8 +2,10 @@
 import { useState } from 'react'
 import { createGroup } from '../../api/actions'
 import type { GroupSpec } from '../../api/types'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 
 const POLICIES: { value: GroupSpec['policy']; label: string }[] = [
   { value: 'anti_affinity', label: 'Anti-affinity: keep VMs apart' },
@@ -16,8 +18,7 @@ const FAILURE_DOMAINS = [
 
 export function CreateGroup({ project, onClose }: { project: string; onClose: () => void }) {
   const [name, setName] = useState('')
-  const [spec, setSpec] = useState<GroupSpec>({ policy: 'anti_affinity', over: 'node', preferred: false })
-  const set = (change: Partial<GroupSpec>) => setSpec((before) => ({ ...before, ...change }))
+  const { values: spec, set } = useForm<Required<GroupSpec>>({ policy: 'anti_affinity', over: 'node', preferred: false })
   return (
     <FormDialog title="Create a placement group" submit="Create" onSubmit={() => createGroup(project, name, spec)} onClose={onClose} disabled={!name}>
       {(problem) => (
@@ -25,10 +26,7 @@ export function CreateGroup({ project, onClose }: { project: string; onClose: ()
           <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />
           <SelectField label="Policy" value={spec.policy} options={POLICIES} onChange={(event) => set({ policy: event.target.value as GroupSpec['policy'] })} />
           <SelectField label="Failure domain" value={spec.over} options={FAILURE_DOMAINS} onChange={(event) => set({ over: event.target.value as GroupSpec['over'] })} />
-          <label className="flex items-center gap-2">
-            <input type="checkbox" className="size-4 accent-accent" checked={spec.preferred} onChange={(event) => set({ preferred: event.target.checked })} />
-            Soft rule: place a VM even if it violates the policy
-          </label>
+          <Checkbox label="Soft rule: place a VM even if it violates the policy" checked={spec.preferred} onChange={(checked) => set({ preferred: checked })} />
         </>
       )}
     </FormDialog>

@@ -4,12 +4,13 @@ import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
 import { useList } from '../../api/queries'
 import type { DiscoveredVm, ObjectRef } from '../../api/types'
+import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
-import { SelectField, TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
-import { commandLine } from '../backups/forms'
-import { choices, useForm } from '../backups/parts'
+import { choices } from '../../components/form/choices'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 
 async function perform(hypervisor: string, verb: 'adopt' | 'release', body: object): Promise<void> {
   await request('POST', `${objectPath('hypervisor', '', hypervisor)}/${verb}`, { body })

@@ -2,12 +2,13 @@
 import { useNavigate } from '@tanstack/react-router'
 import { createVm } from '../../api/actions'
 import type { VmDraft } from '../../api/types'
+import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
-import { quantityField } from '../../components/quantityField'
-import { commandLine } from '../backups/forms'
-import { choices, useForm } from '../backups/parts'
+import { choices } from '../../components/form/choices'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { quantityField } from '../../components/form/parse'
+import { useForm } from '../../components/form/useForm'
 
 interface Props {
   project: string

@@ -1,10 +1,10 @@
 // The form that adds or changes a remote hypervisor.
 import type { Hypervisor } from '../../api/types'
+import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextArea, TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
-import { commandLine } from '../backups/forms'
-import { useForm } from '../backups/parts'
+import { SelectField, TextArea, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 import { createObject, patchSpec } from '../backups/requests'
 
 type Field = 'name' | 'kind' | 'url' | 'user' | 'password' | 'fingerprint' | 'ca' | 'projects' | 'networks' | 'datastore'

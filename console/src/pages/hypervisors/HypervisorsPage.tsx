@@ -5,12 +5,12 @@ import { refOf } from '../../api/refs'
 import type { Hypervisor } from '../../api/types'
 import { Dash } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
+import { DialogButton } from '../../components/form/DialogButton'
 import { Empty } from '../../components/Page'
 import { RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { DialogButton } from '../backups/parts'
 import { HypervisorDialog } from './HypervisorDialog'
 
 const COLUMNS: Column<Hypervisor>[] = [

@@ -1,8 +1,8 @@
 // The form that imports an image from a URL.
 import { useState } from 'react'
 import { createImage } from '../../api/actions'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { nameFromFile } from './names'
 
 export function ImportImage({ project, onClose }: { project: string; onClose: () => void }) {

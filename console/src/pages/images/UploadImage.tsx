@@ -1,9 +1,9 @@
 // Uploads a local image file.
 import { useEffect, useRef, useState } from 'react'
 import type { UploadState } from '../../api/upload'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
-import { Check } from '../backups/parts'
+import { Checkbox } from '../../components/form/Checkbox'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { FileField, UploadProgress } from './FileParts'
 import { formatOfName } from './formats'
 import { nameFromFile } from './names'
@@ -39,7 +39,7 @@ export function UploadImage({ project, onClose }: { project: string; onClose: ()
             hint="The import fails if the checksum does not match" onChange={(e) => setSha256(e.target.value)}
           />
           <TextField label="Operating system (optional)" value={os} placeholder="Debian 12" onChange={(e) => setOs(e.target.value)} />
-          <Check label="A raw disk: take it byte for byte, whatever it looks like" checked={isRaw} onChange={setRaw} />
+          <Checkbox label="A raw disk: take it byte for byte, whatever it looks like" checked={isRaw} onChange={setRaw} />
           {file && sending && <UploadProgress sending={sending} total={file.size} />}
         </>
       )}

@@ -7,11 +7,14 @@ import type { UploadState } from '../../api/upload'
 import { useProject } from '../../app/project'
 import { Dash } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
+import { Checkbox } from '../../components/form/Checkbox'
+import { choices, useNames } from '../../components/form/choices'
+import { SelectField, TextField } from '../../components/form/Field'
+import { useForm } from '../../components/form/useForm'
 import { bytes, words } from '../../components/format'
 import { DetailList, Page, Panel } from '../../components/Page'
-import { ProblemBox } from '../../components/Problem'
-import { Check, choices, Reason, Rows, useForm, useNames } from '../backups/parts'
+import { ProblemBox, Reason } from '../../components/Problem'
+import { Rows } from '../../components/table/Rows'
 import { UploadProgress } from '../images/FileParts'
 import { expectedFormat } from '../images/formats'
 import { matchingName, readDefinition, requireDefaultDisks, unambiguousName, withExtents, type Definition } from './files'
@@ -54,7 +57,7 @@ export function ImportPage() {
             <TextField label="VM of a vApp" {...bind('system')} />
             <TextField label="OVF deployment option" {...bind('configuration')} />
           </div>
-          <Check label="Give the NICs new MAC addresses" checked={values.newMacs} onChange={(newMacs) => set({ newMacs })} />
+          <Checkbox label="Give the NICs new MAC addresses" checked={values.newMacs} onChange={(newMacs) => set({ newMacs })} />
           <CommandLine text={importCommand(data?.definition.file.name ?? 'FILE', values)} stacked />
         </Panel>
         {error ? <ProblemBox error={error} /> : data && chosen.files.length > 0 && (
@@ -110,7 +113,7 @@ function Result({ project, files, definition, plan, isStale }: { project: string
         />
       ))}
       {run.error && <ProblemBox error={run.error} compact />}
-      {disks.length > 0 && <Check label="Accept disks of any format and size" checked={anyDisk} onChange={setAnyDisk} />}
+      {disks.length > 0 && <Checkbox label="Accept disks of any format and size" checked={anyDisk} onChange={setAnyDisk} />}
       {run.isPending && progress && <UploadProgress {...progress} />}
       <button type="button" className="btn btn-primary" disabled={isStale || run.isPending || Boolean(refusal) || !hasFiles} onClick={() => run.mutate()}>Import</button>
       {!hasFiles && <p className="text-dim">Each disk needs its own file.</p>}

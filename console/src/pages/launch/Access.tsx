@@ -1,9 +1,9 @@
 // Guest access for a new VM: SSH keys, a password or cloud-init user data.
-import { TextArea, TextField } from '../../components/Field'
+import { useEffect, useRef } from 'react'
+import { TextArea, TextField } from '../../components/form/Field'
 import { useStored } from '../../components/hooks'
 import { isPrivateKey } from './draft'
 import type { PartProps } from './LaunchPage'
-import { useEffect, useRef } from 'react'
 
 export function Access({ form, set, errors }: PartProps) {
   // A public key is not secret, so it is remembered for the next launch.

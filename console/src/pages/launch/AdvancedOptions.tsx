@@ -1,10 +1,11 @@
 // Advanced options of a new VM: pool, machine, boot order, restart policy, high availability, labels.
 import { useList } from '../../api/queries'
 import type { CpuModel, Firmware, Ha, NumaPolicy, Preset, RestartPolicy } from '../../api/types'
-import { SelectField, TextField } from '../../components/Field'
+import { Checkbox } from '../../components/form/Checkbox'
+import { SelectField, TextField } from '../../components/form/Field'
 import { DeviceCounts } from '../devices/DeviceCounts'
-import { NUMA_POLICIES, PINNING_LABEL } from '../vm/hardware/Numa'
 import { CPU_MODELS, FIRMWARES, PRESETS } from '../vm/hardware/Machine'
+import { NUMA_POLICIES, PINNING_LABEL } from '../vm/hardware/Numa'
 import { useProfileOptions } from '../vm/hardware/Performance'
 import type { LaunchForm } from './draft'
 import type { PartProps } from './LaunchPage'
@@ -90,15 +91,9 @@ export function AdvancedOptions({ form, set, errors, iso }: PartProps & { iso: b
           label="Labels" value={form.labels} placeholder="tier=web stage=test" error={errors['meta.labels']}
           onChange={(event) => set({ labels: event.target.value })}
         />
-        <label className="flex items-center gap-2 self-end pb-2">
-          <input type="checkbox" className="size-4 accent-accent" checked={form.tpm} onChange={(event) => set({ tpm: event.target.checked })} />
-          TPM 2.0
-        </label>
+        <Checkbox className="self-end pb-2" label="TPM 2.0" checked={form.tpm} onChange={(checked) => set({ tpm: checked })} />
         <div className="self-end pb-2">
-          <label className="flex items-center gap-2">
-            <input type="checkbox" className="size-4 accent-accent" checked={form.pinned} onChange={(event) => set({ pinned: event.target.checked })} />
-            {PINNING_LABEL}
-          </label>
+          <Checkbox label={PINNING_LABEL} checked={form.pinned} onChange={(checked) => set({ pinned: checked })} />
           {errors['spec.pinned'] && <p className="mt-1 text-xs text-bad">{errors['spec.pinned']}</p>}
         </div>
       </div>

@@ -14,11 +14,11 @@ import { ProblemBox } from '../../components/Problem'
 import { useListState } from '../../components/table/listState'
 import { nameFromEntry } from '../images/names'
 import { Access } from './Access'
-import { cliLine, EMPTY_FORM, proposeName, readForm, type LaunchForm, type FieldErrors } from './draft'
+import { AdvancedOptions } from './AdvancedOptions'
 import { CapacityCheck } from './CapacityCheck'
+import { cliLine, EMPTY_FORM, proposeName, readForm, type FieldErrors, type LaunchForm } from './draft'
 import { ImageCards } from './ImageCards'
 import { machineFields } from './machine'
-import { AdvancedOptions } from './AdvancedOptions'
 import { NameAndSize } from './NameAndSize'
 import { Networking } from './Networking'
 import { Summary } from './Summary'
@@ -71,7 +71,7 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   const choices = [...ready, ...published.map((entry) => entry.name)]
   const from = (name: string) => ({ image: name, ...machineFields(images.find((item) => item.meta.name === name)) })
   const known = (name: string) => choices.includes(name) || (pending && name.includes('/'))
-  const { form, change, changed, drop } = useForm(project, known, asked, () => ({
+  const { form, change, changed, drop } = useLaunchForm(project, known, asked, () => ({
     ...EMPTY_FORM, ...from(known(asked) ? asked : (ready[0] ?? '')),
   }))
   const [shown, setShown] = useState(false)
@@ -155,7 +155,7 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
 }
 
 /** The form state. Everything except the password is kept in this tab until it is submitted. */
-function useForm(project: string, known: (image: string) => boolean, asked: string, fresh: () => LaunchForm) {
+function useLaunchForm(project: string, known: (image: string) => boolean, asked: string, fresh: () => LaunchForm) {
   const [kept, keep] = useDraft<LaunchForm>(`launch.${project}`)
   const [form, setForm] = useState<LaunchForm>(() => {
     if (!kept) return fresh()

@@ -1,5 +1,5 @@
 // Name and size of a new VM.
-import { TextField } from '../../components/Field'
+import { TextField } from '../../components/form/Field'
 import { SIZES } from './draft'
 import type { PartProps } from './LaunchPage'
 

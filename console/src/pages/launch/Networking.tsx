@@ -1,7 +1,7 @@
 // Network and ports of a new VM.
 import { useList } from '../../api/queries'
 import type { Network } from '../../api/types'
-import { SelectField, TextField } from '../../components/Field'
+import { SelectField, TextField } from '../../components/form/Field'
 import { isFiltered, PortFields } from '../networks/PortFields'
 import { portForm } from '../networks/portForm'
 import type { PartProps } from './LaunchPage'

@@ -1,10 +1,10 @@
 // The launch form's state, and its conversion to an API request and a CLI command.
 import type { CloudInit, CpuModel, Firmware, Ha, NumaPolicy, PortForward, Preset, RestartPolicy, VmDraft, VmSpec } from '../../api/types'
+import { splitList } from '../../components/form/parse'
 import { bytesFlag } from '../../components/format'
 import { parseQuantity, readQuantity } from '../../components/quantity'
 import { requestsOf, type Counts } from '../devices/DeviceCounts'
 import { portSettings, type PortForm } from '../networks/portForm'
-import { wordsOf } from '../networks/syntax'
 
 export interface LaunchForm {
   /** Its name, or an entry of the catalogue such as `debian/12`. */
@@ -113,7 +113,7 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   if (order.length > 0) spec.boot = order
   if (iso) spec.cdroms = [{ name: 'cd0', image: form.image }]
   if (size || (hasDisk && form.pool && !form.empty)) spec.disks = [{ name: 'root', size, pool: form.pool || undefined }]
-  const moreNics = wordsOf(form.moreNetworks).map((network) => ({ network }))
+  const moreNics = splitList(form.moreNetworks).map((network) => ({ network }))
   if (form.network || form.port || moreNics.length > 0 || (Array.isArray(ports) && ports.length > 0))
     spec.nics = [{ network: form.network || undefined, ports: Array.isArray(ports) ? ports : [], ...(form.port && portSettings(form.port)) }, ...moreNics]
   const cloud = form.empty || iso ? {} : cloudInit(form, keys)
@@ -145,7 +145,7 @@ function cloudInit(form: LaunchForm, keys: string[]): CloudInit {
 /** Parses `[ADDR:]HOST:GUEST[/udp]`, separated by spaces or commas. Returns an error message for invalid input. */
 export function readPorts(text: string): PortForward[] | string {
   const ports: PortForward[] = []
-  for (const word of text.split(/[\s,]+/).filter(Boolean)) {
+  for (const word of splitList(text)) {
     const match = /^(?:(\[[0-9a-f:.]+\]|[0-9.]+):)?(\d{1,5}):(\d{1,5})(?:\/(tcp|udp))?$/i.exec(word)
     const host = Number(match?.[2])
     const guest = Number(match?.[3])
@@ -162,7 +162,7 @@ function isPort(port: number): boolean {
 }
 
 function readLabelPairs(text: string): Record<string, string> | undefined {
-  const words = text.split(/[\s,]+/).filter(Boolean)
+  const words = splitList(text)
   const pairs = words.map((word) => /^([A-Za-z0-9\-_./]+)=([A-Za-z0-9\-_.]*)$/.exec(word))
   if (!pairs.every((pair) => pair !== null)) return undefined
   return Object.fromEntries(pairs.map((pair) => [pair[1] ?? '', pair[2] ?? '']))
@@ -178,8 +178,8 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   flag('--memory', sizeFlag(form.memory))
   if (iso) flag('--iso', form.image)
   if (hasDisk && form.disk.trim()) flag('--disk', sizeFlag(form.disk))
-  for (const port of form.ports.split(/[\s,]+/).filter(Boolean)) flag('--port', port)
-  for (const network of wordsOf(`${form.network} ${form.moreNetworks}`)) flag('--network', network)
+  for (const port of splitList(form.ports)) flag('--port', port)
+  for (const network of splitList(`${form.network} ${form.moreNetworks}`)) flag('--network', network)
   const port = form.port && portSettings(form.port)
   if (port?.ip) flag('--ip', port.ip)
   for (const group of port?.security_groups ?? []) flag('--security-group', group)
@@ -198,7 +198,7 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   for (const request of requestsOf(form.devices)) flag('--device', `${request.class}:${request.count}`)
   const order = bootOrder(form, hasDisk, iso)
   if (order.length > 0) flag('--boot', order.join(','))
-  for (const label of form.labels.split(/[\s,]+/).filter(Boolean)) flag('--label', label)
+  for (const label of splitList(form.labels)) flag('--label', label)
   // Without an image there is no cloud-init to read a key, and `create` does not start the VM.
   if (bare) return `${parts.join(' ')} && novacron start ${name}`
   if (form.sshKey.trim()) flag('--ssh-key', 'KEY.pub')

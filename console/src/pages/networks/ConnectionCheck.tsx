@@ -2,7 +2,7 @@
 import { useId, useState } from 'react'
 import { asProblem, type Problem } from '../../api/client'
 import { checkConnection, type NetworkCheck } from '../../api/networking'
-import { SelectField, TextField } from '../../components/Field'
+import { SelectField, TextField } from '../../components/form/Field'
 import { Panel } from '../../components/Page'
 import { ProblemBox } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'

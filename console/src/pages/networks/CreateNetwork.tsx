@@ -1,11 +1,12 @@
 // The form for a new network.
-import { useState } from 'react'
 import { createObject } from '../../api/networking'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { splitList } from '../../components/form/parse'
+import { useForm } from '../../components/form/useForm'
 import { EMPTY_MANAGED, ManagedFields, managedFlags, managedSpec } from './ManagedFields'
-import { flags, numberOf, wordsOf } from './syntax'
+import { flags, numberOf } from './syntax'
 
 const KINDS = [
   { value: 'user', label: 'user: NAT with port forwarding' },
@@ -20,7 +21,7 @@ const EMPTY = { name: '', kind: 'user', bridge: '', vlan: '', filter: '', guest_
 type Form = typeof EMPTY
 
 function specOf({ kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, ...managed }: Form): object {
-  if (kind === 'bridge') return { kind, bridge, vlan: numberOf(vlan), ...(filter ? { filter: true, guest_addresses: wordsOf(guest_addresses) } : {}) }
+  if (kind === 'bridge') return { kind, bridge, vlan: numberOf(vlan), ...(filter ? { filter: true, guest_addresses: splitList(guest_addresses) } : {}) }
   return kind === 'managed' ? { kind, subnet, subnet6: subnet6 || undefined, ...managedSpec(managed, undefined) } : { kind }
 }
 
@@ -31,7 +32,7 @@ function commandOf({ name, kind, bridge, vlan, filter, guest_addresses, subnet, 
 }
 
 export function CreateNetwork({ project, onClose }: { project: string; onClose: () => void }) {
-  const [form, setForm] = useState(EMPTY)
+  const { values: form, set } = useForm(EMPTY)
   const incomplete = !form.name || (form.kind === 'bridge' && !form.bridge) || (form.kind === 'managed' && !form.subnet)
   return (
     <FormDialog title="Create a network" submit="Create" onSubmit={() => createObject('network', project, form.name, specOf(form))} onClose={onClose} disabled={incomplete}>
@@ -39,7 +40,7 @@ export function CreateNetwork({ project, onClose }: { project: string; onClose: 
         const field = (name: keyof Form) => ({
           value: form[name],
           error: errorAt(problem, name === 'name' ? 'meta.name' : `spec.${name}`),
-          onChange: (event: { target: { value: string } }) => setForm({ ...form, [name]: event.target.value.trim() }),
+          onChange: (event: { target: { value: string } }) => set({ [name]: event.target.value.trim() }),
         })
         return (
           <>
@@ -49,7 +50,7 @@ export function CreateNetwork({ project, onClose }: { project: string; onClose: 
               <>
                 <TextField label="IPv4 subnet" placeholder="10.10.0.0/24" hint="From /16 to /29. Other networks may use the same addresses" {...field('subnet')} />
                 <TextField label="IPv6 subnet" placeholder="fd10::/64" hint="Optional" {...field('subnet6')} />
-                <ManagedFields form={form} set={(changed) => setForm({ ...form, ...changed })} problem={problem} />
+                <ManagedFields form={form} set={set} problem={problem} />
               </>
             )}
             {form.kind === 'bridge' && (

@@ -3,15 +3,16 @@ import { useState } from 'react'
 import { patchSpec } from '../../api/networking'
 import type { Network } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 import { ManagedFields, managedFlags, managedForm, managedSpec } from './ManagedFields'
 import { flags } from './syntax'
 
 export function EditNetwork({ network, onClose }: { network: Network; onClose: () => void }) {
   const { meta, spec } = network
   const [subnet, setSubnet] = useState(spec.subnet ?? '')
-  const [form, setForm] = useState(managedForm(spec))
+  const { values: form, set } = useForm(managedForm(spec))
   const submit = () => patchSpec('network', network, { subnet, ...managedSpec(form, null) })
   return (
     <FormDialog title={`Edit network ${meta.name}`} submit="Save" onSubmit={submit} onClose={onClose} disabled={!subnet}>
@@ -21,7 +22,7 @@ export function EditNetwork({ network, onClose }: { network: Network; onClose: (
             label="IPv4 subnet" data-autofocus="" value={subnet} hint="It can grow, and keeps its start" error={errorAt(problem, 'spec.subnet')}
             onChange={(event) => setSubnet(event.target.value.trim())}
           />
-          <ManagedFields form={form} set={(changed) => setForm({ ...form, ...changed })} problem={problem} />
+          <ManagedFields form={form} set={set} problem={problem} />
           <p className="text-dim">Running guests learn of a new subnet and DNS settings within 30 minutes. They may keep their MTU until they restart.</p>
           <CommandLine text={`novacron network set ${meta.name}${subnet === spec.subnet ? '' : flags('--subnet', subnet)}${managedFlags(form, managedForm(spec))}`} />
         </>

@@ -1,9 +1,10 @@
 // The settings of a managed network that can change after its creation.
 import type { Problem } from '../../api/client'
 import type { Network } from '../../api/types'
-import { TextField } from '../../components/Field'
-import { errorAt } from '../../components/FormDialog'
-import { flags, numberOf, wordsOf } from './syntax'
+import { TextField } from '../../components/form/Field'
+import { errorAt } from '../../components/form/FormDialog'
+import { splitList } from '../../components/form/parse'
+import { flags, numberOf } from './syntax'
 
 export const EMPTY_MANAGED = { mtu: '', dns_servers: '', search_domains: '', router: '' }
 export type ManagedForm = typeof EMPTY_MANAGED
@@ -17,7 +18,7 @@ export function managedForm(spec: Partial<Network['spec']>): ManagedForm {
 
 /** `empty` is the value of an empty field: `null` clears it in a patch. */
 export function managedSpec(form: ManagedForm, empty: null | undefined): object {
-  const list = (text: string) => (text.trim() ? wordsOf(text) : empty)
+  const list = (text: string) => (text.trim() ? splitList(text) : empty)
   return { mtu: numberOf(form.mtu.trim()) ?? empty, dns_servers: list(form.dns_servers), search_domains: list(form.search_domains), router: form.router.trim() || empty }
 }
 

@@ -1,6 +1,6 @@
 // Converts between a NIC's port settings and the text of their form fields.
 import type { Nic } from '../../api/types'
-import { wordsOf } from './syntax'
+import { splitList } from '../../components/form/parse'
 
 export type PortForm = Record<'ip' | 'security_groups' | 'allowed_addresses' | 'bandwidth_mbps', string>
 
@@ -13,7 +13,7 @@ export function portForm(nic: Nic = {}): PortForm {
 
 /** Empty fields are undefined, so they are not sent. */
 export function portSettings(form: PortForm): Pick<Nic, keyof PortForm> {
-  const list = (text: string) => (text.trim() ? wordsOf(text) : undefined)
+  const list = (text: string) => (text.trim() ? splitList(text) : undefined)
   return {
     ip: form.ip.trim() || undefined, security_groups: list(form.security_groups), allowed_addresses: list(form.allowed_addresses),
     bandwidth_mbps: form.bandwidth_mbps ? Number(form.bandwidth_mbps) : undefined,

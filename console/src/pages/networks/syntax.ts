@@ -1,7 +1,6 @@
 // The text forms of rules, forwards and address ranges, as the CLI writes them. The server validates the values.
 import type { FloatingIpForward, SecurityRule } from '../../api/networking'
-
-export const wordsOf = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
+import { splitList } from '../../components/form/parse'
 
 /** Reads every word, or returns the message for the first one that cannot be read. */
 function readAll<T>(words: string[], read: (word: string) => T | undefined, form: string): T[] | string {
@@ -81,7 +80,7 @@ function readForward(word: string): FloatingIpForward | undefined {
   return vm ? { port: Number(port), vm, guest_port: Number(guest), protocol: protocol === 'udp' ? 'udp' : 'tcp' } : undefined
 }
 
-export const readForwards = (text: string): FloatingIpForward[] | string => readAll(wordsOf(text), readForward, FORWARD_FORM)
+export const readForwards = (text: string): FloatingIpForward[] | string => readAll(splitList(text), readForward, FORWARD_FORM)
 
 export const forwardText = ({ port, vm, guest_port, protocol }: FloatingIpForward): string => `${port}:${vm}:${guest_port}${protocol === 'udp' ? '/udp' : ''}`
 
@@ -95,12 +94,12 @@ function readRange(word: string): AddressRange | undefined {
   return first ? { first, last: last ?? first } : undefined
 }
 
-export const readRanges = (text: string): AddressRange[] | string => readAll(wordsOf(text), readRange, 'FIRST-LAST')
+export const readRanges = (text: string): AddressRange[] | string => readAll(splitList(text), readRange, 'FIRST-LAST')
 
 export const rangeText = ({ first, last }: AddressRange): string => `${first}-${last}`
 
 /** ` --flag a --flag b` */
-export const flags = (flag: string, text: string): string => wordsOf(text).map((word) => ` ${flag} ${word}`).join('')
+export const flags = (flag: string, text: string): string => splitList(text).map((word) => ` ${flag} ${word}`).join('')
 
 /** Text that is not a number is sent unchanged, so that the server rejects it. */
 export const numberOf = (text: string): number | string | undefined => (/^\d+$/.test(text) ? Number(text) : text || undefined)

@@ -3,7 +3,8 @@ import { useState } from 'react'
 import { drainNode } from '../../api/actions'
 import type { Node } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { FormDialog } from '../../components/form/FormDialog'
 import { Loaded } from '../../components/Page'
 import { sentence } from '../../components/Problem'
 import { DryRunVms, usePlacementDryRun } from './PlacementDryRun'
@@ -27,10 +28,7 @@ export function DrainNode({ node, onClose }: { node: Node; onClose: () => void }
             )}
           </Loaded>
           {stuck && (
-            <label className="flex items-start gap-2">
-              <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={stop} onChange={(event) => setStop(event.target.checked)} />
-              <span>Stop VMs that cannot migrate, and restart them after maintenance. Otherwise they keep running and the task waits for them.</span>
-            </label>
+            <Checkbox multiline label="Stop VMs that cannot migrate, and restart them after maintenance. Otherwise they keep running and the task waits for them." checked={stop} onChange={setStop} />
           )}
           <CommandLine text={`novacron node drain ${name}${stop ? ' --stop' : ''}`} stacked />
         </>

@@ -3,7 +3,8 @@ import { useState } from 'react'
 import { fenceNode } from '../../api/actions'
 import type { Node } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { FormDialog } from '../../components/form/FormDialog'
 import { notify } from '../../components/notices'
 
 export function FenceNode({ node, onClose }: { node: Node; onClose: () => void }) {
@@ -20,10 +21,7 @@ export function FenceNode({ node, onClose }: { node: Node; onClose: () => void }
           <p>
             VMs with disks on shared pools restart on other nodes, regardless of their high availability setting. <strong>If the machine is still running, they will run twice and corrupt their disks.</strong>
           </p>
-          <label className="flex items-start gap-2">
-            <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={off} onChange={(event) => setOff(event.target.checked)} />
-            <span>I have confirmed that the machine is powered off.</span>
-          </label>
+          <Checkbox multiline label="I have confirmed that the machine is powered off." checked={off} onChange={setOff} />
           <CommandLine text={`novacron node fence ${name}`} stacked />
         </>
       )}

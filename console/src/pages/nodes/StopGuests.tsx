@@ -3,8 +3,9 @@ import { useState } from 'react'
 import { stopGuests } from '../../api/actions'
 import type { Node } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
+import { Checkbox } from '../../components/form/Checkbox'
+import { FormDialog } from '../../components/form/FormDialog'
 import { count } from '../../components/format'
-import { FormDialog } from '../../components/FormDialog'
 import { notify } from '../../components/notices'
 
 /** The server's default. */
@@ -24,10 +25,7 @@ export function StopGuests({ node, onClose }: { node: Node; onClose: () => void 
           <p>
             This stops the guests of all projects ({count(node.status.allocated.vms, 'VM')} placed here). No guest starts on {name} until the host reboots or you start them. The VMs’ desired state does not change.
           </p>
-          <label className="flex items-start gap-2">
-            <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={force} onChange={(event) => setForce(event.target.checked)} />
-            <span>Force off guests that have not shut down after {TIMEOUT_S} s; unsaved data is lost. Otherwise they keep running.</span>
-          </label>
+          <Checkbox multiline label={`Force off guests that have not shut down after ${TIMEOUT_S} s; unsaved data is lost. Otherwise they keep running.`} checked={force} onChange={setForce} />
           <CommandLine text={`novacron node stop-guests ${name}${force ? ' --force' : ''}`} stacked />
         </>
       )}

@@ -1,8 +1,8 @@
 // The form for a new organization.
 import { useState } from 'react'
 import { createOrganization } from '../../api/actions'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 
 export function CreateOrganization({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState('')

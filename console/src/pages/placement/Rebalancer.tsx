@@ -4,11 +4,11 @@ import { useState } from 'react'
 import { request } from '../../api/client'
 import type { components } from '../../api/schema'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
+import { DialogButton } from '../../components/form/DialogButton'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { count, span } from '../../components/format'
-import { errorAt, FormDialog } from '../../components/FormDialog'
 import { Loaded, Panel } from '../../components/Page'
-import { DialogButton } from '../backups/parts'
 
 type Settings = Required<components['schemas']['RebalancerSettings']>
 

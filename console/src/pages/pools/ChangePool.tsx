@@ -3,7 +3,8 @@ import { SlidersHorizontal } from 'lucide-react'
 import { useState } from 'react'
 import { patchPool } from '../../api/actions'
 import type { Pool } from '../../api/types'
-import { FormDialog } from '../../components/FormDialog'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
 
 export function ChangePoolButton({ pool }: { pool: Pool }) {
@@ -21,8 +22,7 @@ export function ChangePoolButton({ pool }: { pool: Pool }) {
 function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void }) {
   const { tier, cost, rbd } = pool.spec
   const monitors = rbd?.monitors ?? []
-  const [values, setValues] = useState<PoolSettings>({ tier: tier ?? '', cost: String(cost ?? ''), monitors: monitors.join(', '), user: rbd?.user ?? '', key: '' })
-  const set = (change: Partial<PoolSettings>): void => setValues({ ...values, ...change })
+  const { values, set } = useForm<PoolSettings>({ tier: tier ?? '', cost: String(cost ?? ''), monitors: monitors.join(', '), user: rbd?.user ?? '', key: '' })
   const submit = async (): Promise<void> => {
     const access = rbd ? { monitors: monitorsOf(values), user: values.user || null, key: values.key.trim() || undefined } : undefined
     await patchPool(pool.meta.name, { tier: values.tier || null, cost: costOf(values) ?? null, rbd: access })

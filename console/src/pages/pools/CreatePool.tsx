@@ -1,9 +1,10 @@
 // The form for a new pool.
-import { useState } from 'react'
 import { createPool } from '../../api/actions'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
 
 const KINDS = [{ value: 'dir', label: 'Directory' }, { value: 'lvm', label: 'LVM thin pool' }, { value: 'rbd', label: 'Ceph RBD' }]
@@ -33,35 +34,30 @@ function commandOf(form: Form): string {
 }
 
 export function CreatePool({ onClose }: { onClose: () => void }) {
-  const [form, setForm] = useState<Form>({ name: '', kind: 'dir', location: '', shared: false, tier: '', cost: '', monitors: '', user: '', key: '' })
-  const set = (change: Partial<Form>): void => setForm({ ...form, ...change })
+  const { values: form, set, bind } = useForm<Form>({ name: '', kind: 'dir', location: '', shared: false, tier: '', cost: '', monitors: '', user: '', key: '' })
   const { name, kind, location, shared } = form
-  const place = { value: location, onChange: (event: { target: { value: string } }) => set({ location: event.target.value }) }
   const incomplete = !name || ((shared || kind !== 'dir') && !location.trim())
   return (
     <FormDialog title="Create a pool" submit="Create" onSubmit={async () => createPool(name, specOf(form))} onClose={onClose} disabled={incomplete}>
       {(problem) => (
         <>
           <div className="grid grid-cols-2 gap-3">
-            <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => set({ name: event.target.value })} />
+            <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />
             <SelectField label="Kind" value={kind} options={KINDS} onChange={(event) => set({ kind: event.target.value, location: '', shared: false })} />
           </div>
           {kind === 'dir' && (
             <>
               <TextField
-                label={shared ? 'Directory' : 'Directory (optional)'} placeholder={shared ? '/srv/nfs' : '/srv/novacron'} error={errorAt(problem, 'spec.path')} {...place}
+                label={shared ? 'Directory' : 'Directory (optional)'} placeholder={shared ? '/srv/nfs' : '/srv/novacron'} {...bind('location', problem, 'spec.path')}
                 hint={shared ? 'An absolute path that is mounted on every node' : 'An absolute path on each node. The default is in the node’s data directory'}
               />
-              <label className="flex items-center gap-2">
-                <input type="checkbox" className="size-4 accent-accent" checked={shared} onChange={(event) => set({ shared: event.target.checked })} /> The same
-                directory on all nodes, such as a mounted NFS export
-              </label>
+              <Checkbox label="The same directory on all nodes, such as a mounted NFS export" checked={shared} onChange={(checked) => set({ shared: checked })} />
             </>
           )}
-          {kind === 'lvm' && <TextField label="Thin pool" placeholder="vg0/thin" hint="An existing thin pool, local to each node that has it" error={errorAt(problem, 'spec.lvm')} {...place} />}
+          {kind === 'lvm' && <TextField label="Thin pool" placeholder="vg0/thin" hint="An existing thin pool, local to each node that has it" {...bind('location', problem, 'spec.lvm')} />}
           {kind === 'rbd' && (
             <>
-              <TextField label="Ceph pool" placeholder="vms" error={errorAt(problem, 'spec.rbd.pool')} {...place} />
+              <TextField label="Ceph pool" placeholder="vms" {...bind('location', problem, 'spec.rbd.pool')} />
               <CephFields values={form} set={set} problem={problem} />
             </>
           )}

@@ -1,7 +1,8 @@
 // The fields of a pool that can change after its creation: tier, cost and access to Ceph.
 import { Problem } from '../../api/client'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt } from '../../components/FormDialog'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt } from '../../components/form/FormDialog'
+import { splitList, validationError } from '../../components/form/parse'
 
 export interface PoolSettings {
   tier: string
@@ -19,12 +20,12 @@ interface Props {
 
 const TIERS = [{ value: '', label: 'None' }, { value: 'hot', label: 'Hot' }, { value: 'warm', label: 'Warm' }, { value: 'cold', label: 'Cold' }]
 
-export const monitorsOf = (values: PoolSettings): string[] => values.monitors.split(/[\s,]+/).filter(Boolean)
+export const monitorsOf = (values: PoolSettings): string[] => splitList(values.monitors)
 
 export function costOf({ cost }: PoolSettings): number | undefined {
   if (!cost.trim()) return undefined
   if (Number(cost) >= 0) return Number(cost)
-  throw new Problem({ status: 0, code: 'invalid', message: 'The cost must be a number such as 0.08', field: 'spec.cost' })
+  throw validationError('spec.cost', 'The cost must be a number such as 0.08')
 }
 
 export function TierFields({ values, set, problem }: Props) {

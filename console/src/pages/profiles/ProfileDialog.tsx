@@ -2,8 +2,9 @@
 import { useState } from 'react'
 import { createProfile, patchProfile } from '../../api/actions'
 import type { NumaPolicy, Profile } from '../../api/types'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { NUMA_POLICIES } from '../vm/hardware/Numa'
 
 const NUMBERS = [
@@ -46,10 +47,7 @@ export function ProfileDialog({ profile, onClose }: { profile: Profile; onClose:
               />
             ))}
             {SWITCHES.map(({ field, label }) => (
-              <label key={field} className="flex items-center gap-2">
-                <input type="checkbox" className="size-4 accent-accent" checked={spec[field]} onChange={(event) => setSpec({ ...spec, [field]: event.target.checked })} />
-                {label}
-              </label>
+              <Checkbox key={field} label={label} checked={spec[field]} onChange={(checked) => setSpec({ ...spec, [field]: checked })} />
             ))}
           </div>
           <SelectField label="NUMA policy" value={spec.numa} options={NUMA_POLICIES} onChange={(event) => setSpec({ ...spec, numa: event.target.value as NumaPolicy })} />

@@ -1,26 +1,21 @@
 // The form that creates or edits an identity provider.
 import { useState } from 'react'
 import { createProvider, patchProvider } from '../../api/actions'
-import type { Problem } from '../../api/client'
 import type { Provider } from '../../api/types'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 
 const KINDS = [{ value: 'oidc', label: 'OpenID Connect' }, { value: 'github', label: 'GitHub' }]
 
 export function ProviderForm({ provider, onClose }: { provider?: Provider; onClose: () => void }) {
   // Keep the revision that the form started from, so that concurrent changes are not overwritten.
   const [old] = useState(provider)
-  const [form, setForm] = useState({
+  const { values: form, bind } = useForm({
     name: old?.meta.name ?? '', kind: old?.spec.kind ?? 'oidc', issuer: '', organization: '',
     id: old?.spec.client.id ?? '', secret: '', claim: old?.spec.groups_claim ?? '', scopes: old?.spec.scopes.join(' ') ?? '',
   })
   const { name, kind, issuer, organization, id, secret, claim, scopes } = form
-  const field = (key: keyof typeof form, problem: Problem | undefined, path: string) => ({
-    value: form[key],
-    error: errorAt(problem, path),
-    onChange: (event: { target: { value: string } }) => setForm({ ...form, [key]: event.target.value }),
-  })
   const spec = { client: { id, secret: secret || undefined }, groups_claim: claim || null, scopes: scopes.match(/\S+/g) ?? [] }
   const submit = () => (old ? patchProvider(old, spec) : createProvider(name, { ...spec, kind, issuer, organization: organization || null }))
   return (
@@ -30,19 +25,19 @@ export function ProviderForm({ provider, onClose }: { provider?: Provider; onClo
           {!old && (
             <>
               <div className="grid grid-cols-2 gap-3">
-                <TextField label="Name" data-autofocus="" placeholder="staff" {...field('name', problem, 'meta.name')} />
-                <SelectField label="Kind" options={KINDS} {...field('kind', problem, 'spec.kind')} />
+                <TextField label="Name" data-autofocus="" placeholder="staff" {...bind('name', problem, 'meta.name')} />
+                <SelectField label="Kind" options={KINDS} {...bind('kind', problem, 'spec.kind')} />
               </div>
-              <TextField label="Issuer" placeholder={kind === 'oidc' ? 'https://sso.example.org' : 'https://github.com'} {...field('issuer', problem, 'spec.issuer')} />
-              <TextField label="Organization (optional)" hint="Its users belong to it, and the sign-in page does not list it" {...field('organization', problem, 'spec.organization')} />
+              <TextField label="Issuer" placeholder={kind === 'oidc' ? 'https://sso.example.org' : 'https://github.com'} {...bind('issuer', problem, 'spec.issuer')} />
+              <TextField label="Organization (optional)" hint="Its users belong to it, and the sign-in page does not list it" {...bind('organization', problem, 'spec.organization')} />
             </>
           )}
           <div className="grid grid-cols-2 gap-3">
-            <TextField label="Client ID" data-autofocus="" {...field('id', problem, 'spec.client.id')} />
-            <TextField label="Client secret" type="password" autoComplete="new-password" placeholder={old ? 'unchanged' : 'none'} {...field('secret', problem, 'spec.client.secret')} />
+            <TextField label="Client ID" data-autofocus="" {...bind('id', problem, 'spec.client.id')} />
+            <TextField label="Client secret" type="password" autoComplete="new-password" placeholder={old ? 'unchanged' : 'none'} {...bind('secret', problem, 'spec.client.secret')} />
           </div>
-          {kind === 'oidc' && <TextField label="Groups claim (optional)" placeholder="groups" {...field('claim', problem, 'spec.groups_claim')} />}
-          <TextField label="Additional scopes (optional)" hint="Separated by spaces" {...field('scopes', problem, 'spec.scopes')} />
+          {kind === 'oidc' && <TextField label="Groups claim (optional)" placeholder="groups" {...bind('claim', problem, 'spec.groups_claim')} />}
+          <TextField label="Additional scopes (optional)" hint="Separated by spaces" {...bind('scopes', problem, 'spec.scopes')} />
         </>
       )}
     </FormDialog>

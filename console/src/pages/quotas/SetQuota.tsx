@@ -2,10 +2,10 @@
 import { useState } from 'react'
 import { setQuota } from '../../api/actions'
 import { useList } from '../../api/queries'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { readQuantity } from '../../components/quantity'
-import { QUOTA_RESOURCES, isBytes } from './resources'
+import { isBytes, QUOTA_RESOURCES } from './resources'
 
 /** Returns the limit or an error message. */
 function readLimit(resource: string, text: string): number | string {

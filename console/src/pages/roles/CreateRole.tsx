@@ -1,14 +1,15 @@
 // The form for a custom role.
 import { useState } from 'react'
 import { createRole } from '../../api/actions'
-import { TextArea, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { TextArea, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { splitList } from '../../components/form/parse'
 
 export function CreateRole({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState('')
   const [description, setDescription] = useState('')
   const [text, setText] = useState('')
-  const permissions = text.split(/[\s,]+/).filter(Boolean)
+  const permissions = splitList(text)
   return (
     <FormDialog title="Create a role" submit="Create" onSubmit={() => createRole(name, description, permissions)} onClose={onClose} disabled={!name || permissions.length === 0}>
       {(problem) => (

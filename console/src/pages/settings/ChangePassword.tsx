@@ -1,8 +1,8 @@
 // The form that changes the user's own password.
 import { useState } from 'react'
 import { changePassword } from '../../api/actions'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { notify } from '../../components/notices'
 
 export function ChangePassword({ onClose }: { onClose: () => void }) {

@@ -4,8 +4,8 @@ import { useState } from 'react'
 import { rotateDataKey } from '../../api/actions'
 import { request } from '../../api/client'
 import type { KeyStatus } from '../../api/types'
+import { FormDialog } from '../../components/form/FormDialog'
 import { count, dateTime } from '../../components/format'
-import { FormDialog } from '../../components/FormDialog'
 import { DetailList, Loaded, Panel } from '../../components/Page'
 
 export function DataKey() {

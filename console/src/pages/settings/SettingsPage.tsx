@@ -2,7 +2,7 @@
 import { useQuery } from '@tanstack/react-query'
 import { sessionQuery, systemQuery } from '../../api/queries'
 import { setTheme, useTheme, type Theme } from '../../app/theme'
-import { SelectField } from '../../components/Field'
+import { SelectField } from '../../components/form/Field'
 import { bytes, dateTime } from '../../components/format'
 import { DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { AccountPanel } from './AccountPanel'

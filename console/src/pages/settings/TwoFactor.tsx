@@ -6,8 +6,8 @@ import { queryClient } from '../../api/cache'
 import { sessionQuery } from '../../api/queries'
 import { CopyButton } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { Loaded } from '../../components/Page'
 
 const refreshAccount = () => queryClient.invalidateQueries({ queryKey: sessionQuery.queryKey })

@@ -1,8 +1,8 @@
 // Sets a password from an invitation and signs in.
 import { useState } from 'react'
 import type { SignIn } from '../../api/types'
-import { TextField } from '../../components/Field'
-import { errorAt } from '../../components/FormDialog'
+import { TextField } from '../../components/form/Field'
+import { errorAt } from '../../components/form/FormDialog'
 import { ProblemBox } from '../../components/Problem'
 import { useSubmit } from './useSubmit'
 

@@ -1,7 +1,7 @@
 // The user name and password form. It asks for a two-factor code when the server requires one.
 import { useState } from 'react'
 import type { SignIn } from '../../api/types'
-import { TextField } from '../../components/Field'
+import { TextField } from '../../components/form/Field'
 import { ProblemBox } from '../../components/Problem'
 import { useSubmit } from './useSubmit'
 

@@ -2,9 +2,11 @@
 import { useState } from 'react'
 import type { TieringPolicy } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
-import { Check, choices, useForm, useNames } from '../backups/parts'
+import { Checkbox } from '../../components/form/Checkbox'
+import { choices, useNames } from '../../components/form/choices'
+import { SelectField, TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 import { createObject, patchSpec } from '../backups/requests'
 import { policyCommand, policyForm, policySpec } from './policyForm'
 
@@ -36,7 +38,7 @@ export function PolicyDialog({ policy, onClose }: { policy?: TieringPolicy; onCl
             <SelectField label="Archive to" options={choices(repositories, 'No archive')} {...bind('archive_to', problem, 'spec.archive_to')} />
             <TextField label="Archive after" placeholder="30d" {...bind('archive_after', problem, 'spec.archive_after')} />
           </div>
-          <Check label="Run the moves; otherwise they are only planned" checked={form.apply} onChange={(apply) => set({ apply })} />
+          <Checkbox label="Run the moves; otherwise they are only planned" checked={form.apply} onChange={(apply) => set({ apply })} />
           {!old && <CommandLine text={policyCommand(form)} stacked />}
         </>
       )}

@@ -1,19 +1,10 @@
 // Converts between a tiering policy and the text of its form.
-import { Problem } from '../../api/client'
 import type { TieringPolicy } from '../../api/types'
 import { shellQuote } from '../../components/command'
-import { bytesFlag } from '../../components/format'
-import { quantityField } from '../../components/quantityField'
+import { quantityField, splitList, validationError } from '../../components/form/parse'
+import { bytesFlag, durationFlag } from '../../components/format'
 
 export type PolicyForm = ReturnType<typeof policyForm>
-
-function duration(seconds: number): string {
-  const units: [number, string][] = [[86_400, 'd'], [3600, 'h'], [60, 'm']]
-  const [factor, unit] = units.find(([length]) => seconds > 0 && seconds % length === 0) ?? [1, 's']
-  return `${seconds / factor}${unit}`
-}
-
-const items = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
 
 export function policyForm(policy?: TieringPolicy) {
   const spec = policy?.spec
@@ -29,20 +20,20 @@ export function policyForm(policy?: TieringPolicy) {
     high_watermark: String(spec?.high_watermark ?? ''),
     hot_capacity: spec?.hot_capacity ? bytesFlag(spec.hot_capacity) : '',
     daily_budget: spec ? bytesFlag(spec.daily_budget) : '',
-    min_stay: spec ? duration(spec.min_stay) : '',
-    idle_after: spec ? duration(spec.idle_after) : '',
-    step: spec ? duration(spec.step) : '',
+    min_stay: spec ? durationFlag(spec.min_stay) : '',
+    idle_after: spec ? durationFlag(spec.idle_after) : '',
+    step: spec ? durationFlag(spec.step) : '',
     bandwidth: spec?.bandwidth ? bytesFlag(spec.bandwidth) : '',
     archive_to: spec?.archive_to ?? '',
-    archive_after: spec ? duration(spec.archive_after) : '',
+    archive_after: spec ? durationFlag(spec.archive_after) : '',
   }
 }
 
 /** Returns the groups of each item of a list field. */
 function matches(field: string, text: string, pattern: RegExp, example: string): string[][] {
-  return items(text).map((item) => {
+  return splitList(text).map((item) => {
     const found = pattern.exec(item)
-    if (!found) throw new Problem({ status: 0, code: 'invalid', message: `write values such as ${example}`, field: `spec.${field}` })
+    if (!found) throw validationError(`spec.${field}`, `write values such as ${example}`)
     return found.slice(1)
   })
 }
@@ -54,7 +45,7 @@ export function policySpec(form: PolicyForm, old?: TieringPolicy): Record<string
   const spec = {
     apply: form.apply,
     selector: Object.fromEntries([...removed, ...matches('selector', form.selector, /^([^=]+)=(.*)$/, 'class=general')]) as object,
-    projects: items(form.projects),
+    projects: splitList(form.projects),
     pins: matches('pins', form.pins, /^(hot|warm|cold):([^=]+)=(.*)$/, 'hot:app=db').map(([tier, label, value]) => ({ tier, label, value })),
     windows: matches('windows', form.windows, /^(\d\d:\d\d)-(\d\d:\d\d)$/, '22:00-06:00').map(([from, to]) => ({ from, to })),
     time_zone: form.time_zone.trim() || undefined,
@@ -75,8 +66,8 @@ export function policySpec(form: PolicyForm, old?: TieringPolicy): Record<string
 export function policyCommand({ name, apply, selector, projects, pins, windows, ...single }: PolicyForm): string {
   const flags = (flag: string, values: string[]): string[] => values.map((value) => `--${flag} ${shellQuote(value)}`)
   return [
-    'novacron tiering policy create', name ? shellQuote(name) : 'NAME', ...flags('label', items(selector)), ...flags('pin', items(pins)), ...flags('window', items(windows)),
-    ...flags('projects', projects.trim() ? [items(projects).join(',')] : []),
+    'novacron tiering policy create', name ? shellQuote(name) : 'NAME', ...flags('label', splitList(selector)), ...flags('pin', splitList(pins)), ...flags('window', splitList(windows)),
+    ...flags('projects', projects.trim() ? [splitList(projects).join(',')] : []),
     ...Object.entries(single).flatMap(([key, value]) => flags(key.replace('_', '-'), value ? [value] : [])), ...(apply ? ['--apply'] : []),
   ].join(' ')
 }

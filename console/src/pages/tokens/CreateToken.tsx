@@ -4,8 +4,8 @@ import { createToken } from '../../api/actions'
 import { useList } from '../../api/queries'
 import { CopyButton } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 
 const DAYS = [['', 'never'], ['1', 'in a day'], ['30', 'in 30 days'], ['365', 'in a year']] as const
 

@@ -3,8 +3,9 @@ import { useState } from 'react'
 import { createUser, resetPassword } from '../../api/actions'
 import { useList } from '../../api/queries'
 import type { UserSpec } from '../../api/types'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
 import { Invitation } from './Invitation'
 
 const KINDS = [
@@ -14,7 +15,7 @@ const KINDS = [
 
 export function CreateUser({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState('')
-  const [spec, setSpec] = useState<Required<UserSpec>>({ kind: 'person', full_name: '', email: '', organization: null, disabled: false })
+  const { values: spec, set } = useForm<Required<UserSpec>>({ kind: 'person', full_name: '', email: '', organization: null, disabled: false })
   const organizations = useList('organization', '').data?.items ?? []
   const [url, setUrl] = useState<string>()
   const submit = async () => {
@@ -23,7 +24,6 @@ export function CreateUser({ onClose }: { onClose: () => void }) {
     else setUrl((await resetPassword(name)).url)
   }
   if (url) return <Invitation name={name} url={url} onClose={onClose} />
-  const set = (change: Partial<UserSpec>) => setSpec((before) => ({ ...before, ...change }))
   return (
     <FormDialog title="Create a user" submit="Create" stays onSubmit={submit} onClose={onClose} disabled={!name}>
       {(problem) => (

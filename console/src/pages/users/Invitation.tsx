@@ -4,7 +4,8 @@ import { resetPassword } from '../../api/actions'
 import type { User } from '../../api/types'
 import { CopyButton } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
-import { FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { FormDialog } from '../../components/form/FormDialog'
 
 export function Invitation({ name, url, onClose }: { name: string; url: string; onClose: () => void }) {
   return (
@@ -29,10 +30,7 @@ export function ResetPassword({ user, onClose }: { user: User; onClose: () => vo
         <>
           <p>This revokes the current password and all sessions, and creates a link to set a new password.</p>
           {user.status.second_factor && (
-            <label className="flex items-center gap-2">
-              <input type="checkbox" className="size-4 accent-accent" checked={factor} onChange={(event) => setFactor(event.target.checked)} />
-              Also reset two-factor authentication
-            </label>
+            <Checkbox label="Also reset two-factor authentication" checked={factor} onChange={setFactor} />
           )}
         </>
       )}

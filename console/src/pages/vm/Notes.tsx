@@ -1,7 +1,7 @@
 // Free text about a VM.
 import type { Vm } from '../../api/types'
-import { TextArea } from '../../components/Field'
-import { errorAt } from '../../components/FormDialog'
+import { TextArea } from '../../components/form/Field'
+import { errorAt } from '../../components/form/FormDialog'
 import { Section } from './hardware/Section'
 
 export function Notes({ vm }: { vm: Vm }) {

@@ -4,6 +4,7 @@ import { Keyboard, Maximize2, TextCursorInput } from 'lucide-react'
 import { useEffect, useRef, useState } from 'react'
 import { asProblem } from '../../api/client'
 import type { Vm } from '../../api/types'
+import { Checkbox } from '../../components/form/Checkbox'
 import { useStored } from '../../components/hooks'
 import { Empty } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
@@ -46,10 +47,7 @@ function ScreenView({ vm }: { vm: Vm }) {
         <span role="status">
           {rfb ? <StateMark state="ready" word="connected" /> : broken ? <StateMark state="pending" word={`${broken}; reconnecting`} /> : <StateMark state="starting" word="connecting" />}
         </span>
-        <label className="ml-auto flex items-center gap-2">
-          <input type="checkbox" className="size-4 accent-accent" checked={scale} onChange={(event) => setScale(event.target.checked)} />
-          Scale to fit
-        </label>
+        <Checkbox className="ml-auto" label="Scale to fit" checked={scale} onChange={setScale} />
         <button type="button" className="btn" disabled={!rfb} onClick={() => setTyping(true)}>
           <TextCursorInput size={14} aria-hidden="true" /> Type text …
         </button>

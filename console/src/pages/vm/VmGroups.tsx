@@ -3,7 +3,8 @@ import { useState } from 'react'
 import { patchVm } from '../../api/actions'
 import { useList } from '../../api/queries'
 import type { Vm } from '../../api/types'
-import { FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { FormDialog } from '../../components/form/FormDialog'
 import { Panel } from '../../components/Page'
 import { ruleOf } from '../groups/rule'
 
@@ -39,10 +40,7 @@ function GroupsDialog({ vm, names, onClose }: { vm: Vm; names: string[]; onClose
       {() => (
         <>
           {names.map((name) => (
-            <label key={name} className="flex items-center gap-2">
-              <input type="checkbox" className="size-4 accent-accent" checked={chosen.includes(name)} onChange={(event) => toggle(name, event.target.checked)} />
-              {name}
-            </label>
+            <Checkbox key={name} label={name} checked={chosen.includes(name)} onChange={(checked) => toggle(name, checked)} />
           ))}
           <p className="text-dim">A placed VM stays on its node. The policies apply at its next placement.</p>
         </>

@@ -3,9 +3,10 @@ import { useState } from 'react'
 import { cloneVm } from '../../api/actions'
 import { useList } from '../../api/queries'
 import type { Vm } from '../../api/types'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
-import { NoLabels } from '../backups/parts'
+import { Checkbox } from '../../components/form/Checkbox'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { NoLabels } from '../../components/form/restoreOptions'
 import { readyOf } from '../vm/snapshots/names'
 
 export function CloneVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
@@ -32,9 +33,7 @@ export function CloneVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
             hint={off || snapshot ? undefined : `${vm.meta.name} is not stopped: the clone uses a temporary snapshot`}
             options={[{ value: '', label: 'Current state' }, ...snapshots.map((item) => ({ value: item, label: `Snapshot ${item}` }))]}
           />
-          <label className="flex items-center gap-2">
-            <input type="checkbox" className="size-4 accent-accent" checked={start} onChange={(e) => setStart(e.target.checked)} /> Start it
-          </label>
+          <Checkbox label="Start it" checked={start} onChange={setStart} />
           {Object.keys(vm.meta.labels ?? {}).length > 0 && <NoLabels checked={noLabels} onChange={setNoLabels} />}
         </>
       )}

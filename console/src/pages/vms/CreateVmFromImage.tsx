@@ -4,8 +4,9 @@ import { useRef, useState } from 'react'
 import { useList } from '../../api/queries'
 import type { Image } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { createVmFromImage } from './importVm'
 import { MachineDetails } from './MachineDetails'
 
@@ -36,9 +37,7 @@ export function CreateVmFromImage({ image, onClose }: { image: Image; onClose: (
             label="Name" data-autofocus="" value={typed} placeholder={name} error={errorAt(problem, 'meta.name')} onChange={(e) => change(() => setTyped(e.target.value))}
             hint={taken.includes(was) ? `VM ${was} already exists` : undefined}
           />
-          <label className="flex items-center gap-2">
-            <input type="checkbox" className="size-4 accent-accent" checked={start} onChange={(e) => change(() => setStart(e.target.checked))} /> Start it
-          </label>
+          <Checkbox label="Start it" checked={start} onChange={(checked) => change(() => setStart(checked))} />
           <CommandLine text={`novacron vm create ${name || 'NAME'} --image ${image.meta.name}${start ? ` && novacron start ${name || 'NAME'}` : ''}`} stacked />
         </>
       )}

@@ -4,11 +4,12 @@ import { useEffect, useRef, useState } from 'react'
 import { useList } from '../../api/queries'
 import type { UploadState } from '../../api/upload'
 import { CommandLine } from '../../components/Copy'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { Checkbox } from '../../components/form/Checkbox'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { FileField, UploadProgress } from '../images/FileParts'
 import { nameFromFile } from '../images/names'
-import { uploadVmExport, fetchVmExport, createVmFromImage } from './importVm'
+import { createVmFromImage, fetchVmExport, uploadVmExport } from './importVm'
 
 export function ImportVm({ project, onClose }: { project: string; onClose: () => void }) {
   const navigate = useNavigate()
@@ -50,9 +51,7 @@ export function ImportVm({ project, onClose }: { project: string; onClose: () =>
             label="Name" value={name} placeholder="the exported name" error={clash ?? errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)}
             hint={image && `The image will be ${image}`}
           />
-          <label className="flex items-center gap-2">
-            <input type="checkbox" className="size-4 accent-accent" checked={start} onChange={(e) => setStart(e.target.checked)} /> Start it
-          </label>
+          <Checkbox label="Start it" checked={start} onChange={setStart} />
           {file && sending && <UploadProgress sending={sending} total={file.size} />}
           <CommandLine text={`novacron import ${source || 'FILE.tar'}${name && ` ${name}`}${start ? ' --start' : ''}`} stacked />
         </>

@@ -2,11 +2,11 @@
 import { useState } from 'react'
 import { setLabels } from '../../api/actions'
 import { forEachOf } from '../../api/batch'
-import { Problem } from '../../api/client'
 import type { Vm } from '../../api/types'
-import { TextField } from '../../components/Field'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { validationError } from '../../components/form/parse'
 import { count } from '../../components/format'
-import { errorAt, FormDialog } from '../../components/FormDialog'
 import { notify, notifyError } from '../../components/notices'
 import { readLabels } from './labels'
 
@@ -15,7 +15,7 @@ export function LabelDialog({ vms, onClose }: { vms: Vm[]; onClose: () => void }
   const what = vms.length === 1 ? (vms[0]?.meta.name ?? '') : count(vms.length, 'VM')
   const save = async () => {
     const labels = readLabels(text)
-    if (typeof labels === 'string') throw new Problem({ status: 0, code: 'invalid', message: labels, field: 'meta.labels' })
+    if (typeof labels === 'string') throw validationError('meta.labels', labels)
     const failures = await forEachOf(vms, (vm) => setLabels('vm', vm.meta.project ?? '', vm.meta.name, labels))
     const [first] = failures
     if (first && failures.length === vms.length) throw first.error

@@ -4,9 +4,9 @@ import { useRef, useState } from 'react'
 import { createVm } from '../../api/actions'
 import { useList } from '../../api/queries'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextArea, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
-import { validationError } from '../vm/hardware/Section'
+import { SelectField, TextArea, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { validationError } from '../../components/form/parse'
 import { containerLine, EMPTY_CONTAINER, readContainer, type ContainerForm } from './containerDraft'
 
 const DRIVERS = [{ value: 'containerd', label: 'containerd' }, { value: 'docker', label: 'Docker' }]

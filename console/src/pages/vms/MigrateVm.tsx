@@ -3,9 +3,9 @@ import { useState } from 'react'
 import { migrateVm } from '../../api/actions'
 import { useList } from '../../api/queries'
 import type { Vm } from '../../api/types'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
-import { quantityField } from '../../components/quantityField'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { quantityField } from '../../components/form/parse'
 
 /** The default maximum downtime in milliseconds. */
 const DOWNTIME = 300

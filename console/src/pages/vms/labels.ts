@@ -1,10 +1,11 @@
 // Parses label input such as `tier=web stage=test old-`.
+import { splitList } from '../../components/form/parse'
 
 const PART = /^[A-Za-z0-9\-_.]{0,63}$/
 
 /** Returns the labels to set, with `null` for those to remove, or an error message. */
 export function readLabels(text: string): Record<string, string | null> | string {
-  const words = text.split(/[\s,]+/).filter(Boolean)
+  const words = splitList(text)
   if (words.length === 0) return 'Enter at least one label, such as tier=web'
   const labels: Record<string, string | null> = {}
   for (const word of words) {

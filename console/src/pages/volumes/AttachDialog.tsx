@@ -3,8 +3,8 @@ import { useState } from 'react'
 import { attach } from '../../api/actions'
 import { useList } from '../../api/queries'
 import type { DiskBus, Volume } from '../../api/types'
-import { SelectField } from '../../components/Field'
-import { FormDialog } from '../../components/FormDialog'
+import { SelectField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
 import { BusField } from './BusField'
 
 export function AttachDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {

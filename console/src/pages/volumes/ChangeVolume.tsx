@@ -2,13 +2,12 @@
 import { SlidersHorizontal } from 'lucide-react'
 import { useState } from 'react'
 import { patchVolume } from '../../api/actions'
-import { Problem } from '../../api/client'
 import { useList } from '../../api/queries'
 import type { Volume } from '../../api/types'
-import { TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { quantityField, validationError } from '../../components/form/parse'
 import { bytesFlag } from '../../components/format'
-import { quantityField } from '../../components/quantityField'
 import { driverOf } from '../vm/driver'
 
 export function ChangeButton({ volume }: { volume: Volume }) {
@@ -71,6 +70,6 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
 /** Returns `null` for an empty field, which removes the limit. */
 function readIops(text: string): number | null {
   if (!text.trim()) return null
-  if (!/^\d+$/.test(text.trim())) throw new Problem({ status: 0, code: 'invalid', message: `“${text}” is not a number`, field: 'spec.limits.iops' })
+  if (!/^\d+$/.test(text.trim())) throw validationError('spec.limits.iops', `“${text}” is not a number`)
   return Number(text)
 }

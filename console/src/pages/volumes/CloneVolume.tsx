@@ -4,8 +4,8 @@ import { useState } from 'react'
 import { createVolume } from '../../api/actions'
 import { useList } from '../../api/queries'
 import type { Volume } from '../../api/types'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { readyOf } from '../vm/snapshots/names'
 
 export function CloneButton({ volume }: { volume: Volume }) {

@@ -2,9 +2,9 @@
 import { useState } from 'react'
 import { createVolume } from '../../api/actions'
 import { useList } from '../../api/queries'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
-import { quantityField } from '../../components/quantityField'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { quantityField } from '../../components/form/parse'
 
 export function CreateVolume({ project, onClose }: { project: string; onClose: () => void }) {
   const pools = useList('pool', project).data?.items ?? []

@@ -5,9 +5,10 @@ import { moveVolume } from '../../api/actions'
 import { useList } from '../../api/queries'
 import type { Pool, Volume } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
-import { SelectField, TextField } from '../../components/Field'
-import { errorAt, FormDialog } from '../../components/FormDialog'
-import { quantityField } from '../../components/quantityField'
+import { Checkbox } from '../../components/form/Checkbox'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { quantityField } from '../../components/form/parse'
 
 export function MoveButton({ volume }: { volume: Volume }) {
   const [open, setOpen] = useState(false)
@@ -46,10 +47,7 @@ function MoveDialog({ volume, onClose }: { volume: Volume; onClose: () => void }
           />
           <TextField label="Bandwidth (optional)" value={bandwidth} hint="Per second, such as 100MiB" error={errorAt(problem, 'bandwidth')} onChange={(event) => setBandwidth(event.target.value)} />
           {becomesRaw && (
-            <label className="flex items-center gap-2">
-              <input type="checkbox" className="size-4 accent-accent" checked={reset} onChange={(event) => setReset(event.target.checked)} /> Move even if the next backup must then
-              read the whole volume
-            </label>
+            <Checkbox label="Move even if the next backup must then read the whole volume" checked={reset} onChange={setReset} />
           )}
           <CommandLine text={`novacron volume move ${name} --pool ${pool || 'POOL'}${bandwidth && ` --bandwidth ${bandwidth}`}${resets ? ' --reset-change-tracking' : ''}`} />
         </>

@@ -2,8 +2,8 @@
 import { Plus, Trash2 } from 'lucide-react'
 import { useList } from '../../../api/queries'
 import type { Cdrom, Vm } from '../../../api/types'
-import { SelectField } from '../../../components/Field'
-import { errorAt } from '../../../components/FormDialog'
+import { SelectField } from '../../../components/form/Field'
+import { errorAt } from '../../../components/form/FormDialog'
 import { Section, type FormProps } from './Section'
 
 interface CdromsForm {

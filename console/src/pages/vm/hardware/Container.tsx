@@ -1,8 +1,8 @@
 // A container's image, command and environment.
 import type { ReactNode } from 'react'
 import type { Vm, VmPatch } from '../../../api/types'
-import { TextArea, TextField } from '../../../components/Field'
-import { errorAt } from '../../../components/FormDialog'
+import { TextArea, TextField } from '../../../components/form/Field'
+import { errorAt } from '../../../components/form/FormDialog'
 import { DetailList } from '../../../components/Page'
 import { lines } from '../../vms/containerDraft'
 import { imageOf } from '../driver'

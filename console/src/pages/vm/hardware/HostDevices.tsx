@@ -1,7 +1,7 @@
 // The host devices that are passed through to a VM.
 import { useList } from '../../../api/queries'
 import type { Vm } from '../../../api/types'
-import { errorAt } from '../../../components/FormDialog'
+import { errorAt } from '../../../components/form/FormDialog'
 import { DeviceCounts, requestsOf, type Counts } from '../../devices/DeviceCounts'
 import { Section } from './Section'
 

@@ -1,7 +1,8 @@
 // A VM's machine settings: OS preset, firmware, CPU model and TPM.
 import type { CpuModel, Firmware, Preset, Vm } from '../../../api/types'
-import { SelectField } from '../../../components/Field'
-import { errorAt } from '../../../components/FormDialog'
+import { Checkbox } from '../../../components/form/Checkbox'
+import { SelectField } from '../../../components/form/Field'
+import { errorAt } from '../../../components/form/FormDialog'
 import { DetailList } from '../../../components/Page'
 import { Section, type FormProps } from './Section'
 
@@ -66,10 +67,7 @@ function Fields({ form, set, problem }: FormProps<MachineForm>) {
         label="CPU" value={form.cpu_model} options={CPU_MODELS} error={errorAt(problem, 'spec.cpu_model')}
         onChange={(event) => set({ cpu_model: event.target.value as CpuModel })}
       />
-      <label className="flex items-center gap-2">
-        <input type="checkbox" className="size-4 accent-accent" checked={form.tpm} onChange={(event) => set({ tpm: event.target.checked })} />
-        TPM 2.0
-      </label>
+      <Checkbox label="TPM 2.0" checked={form.tpm} onChange={(checked) => set({ tpm: checked })} />
     </div>
   )
 }

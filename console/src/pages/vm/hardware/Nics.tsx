@@ -3,13 +3,14 @@ import { Plus, Trash2 } from 'lucide-react'
 import { useList } from '../../../api/queries'
 import type { Nic, Vm } from '../../../api/types'
 import { CopyText } from '../../../components/Copy'
-import { SelectField, TextField } from '../../../components/Field'
-import { errorAt } from '../../../components/FormDialog'
+import { SelectField, TextField } from '../../../components/form/Field'
+import { errorAt } from '../../../components/form/FormDialog'
+import { validationError } from '../../../components/form/parse'
 import { readPorts } from '../../launch/draft'
 import { isFiltered, PortFields } from '../../networks/PortFields'
 import { portForm, portSettings, type PortForm } from '../../networks/portForm'
 import { portText } from '../../vms/columns'
-import { validationError, Section, type FormProps } from './Section'
+import { Section, type FormProps } from './Section'
 
 interface NicForm {
   network: string

@@ -1,7 +1,8 @@
 // A VM's NUMA policy and CPU pinning.
 import type { NumaPolicy, Vm } from '../../../api/types'
-import { SelectField } from '../../../components/Field'
-import { errorAt } from '../../../components/FormDialog'
+import { Checkbox } from '../../../components/form/Checkbox'
+import { SelectField } from '../../../components/form/Field'
+import { errorAt } from '../../../components/form/FormDialog'
 import { bytes, count } from '../../../components/format'
 import { DetailList } from '../../../components/Page'
 import { Section, type FormProps } from './Section'
@@ -56,10 +57,7 @@ function Fields({ form, set, problem }: FormProps<CellsForm>) {
         hint="Applies on nodes with several NUMA cells. Stop the VM to change it."
         onChange={(event) => set({ numa: event.target.value as NumaPolicy })}
       />
-      <label className="flex items-center gap-2">
-        <input type="checkbox" className="size-4 accent-accent" checked={form.pinned} onChange={(event) => set({ pinned: event.target.checked })} />
-        {PINNING_LABEL}
-      </label>
+      <Checkbox label={PINNING_LABEL} checked={form.pinned} onChange={(checked) => set({ pinned: checked })} />
     </div>
   )
 }

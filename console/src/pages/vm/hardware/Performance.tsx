@@ -2,8 +2,8 @@
 import { Check, Minus } from 'lucide-react'
 import { useList } from '../../../api/queries'
 import type { Vm } from '../../../api/types'
-import { SelectField } from '../../../components/Field'
-import { errorAt } from '../../../components/FormDialog'
+import { SelectField } from '../../../components/form/Field'
+import { errorAt } from '../../../components/form/FormDialog'
 import { DetailList } from '../../../components/Page'
 import { Section, type FormProps } from './Section'
 

@@ -1,11 +1,12 @@
 // A VM's restart policy and high availability setting.
 import type { Ha, RestartPolicy, Vm } from '../../../api/types'
-import { SelectField, TextField } from '../../../components/Field'
-import { errorAt } from '../../../components/FormDialog'
+import { SelectField, TextField } from '../../../components/form/Field'
+import { errorAt } from '../../../components/form/FormDialog'
+import { validationError } from '../../../components/form/parse'
 import { DetailList } from '../../../components/Page'
 import { HA_OPTIONS, HA_PORTS_HINT, RESTART_POLICIES } from '../../launch/AdvancedOptions'
 import { supports } from '../driver'
-import { validationError, Section, type FormProps } from './Section'
+import { Section, type FormProps } from './Section'
 
 interface RestartForm {
   restart: RestartPolicy

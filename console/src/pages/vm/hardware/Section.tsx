@@ -129,8 +129,3 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
     </form>
   )
 }
-
-/** A client-side validation error. */
-export function validationError(field: string, message: string, hint?: string): Problem {
-  return new Problem({ status: 0, code: 'invalid', message, field, hint })
-}

@@ -1,12 +1,13 @@
 // CPUs and memory of a VM, and the limits within which they change while it runs.
 import type { Vm } from '../../../api/types'
-import { TextField } from '../../../components/Field'
-import { errorAt } from '../../../components/FormDialog'
+import { TextField } from '../../../components/form/Field'
+import { errorAt } from '../../../components/form/FormDialog'
+import { validationError } from '../../../components/form/parse'
 import { bytes, bytesFlag } from '../../../components/format'
 import { DetailList } from '../../../components/Page'
 import { readQuantity } from '../../../components/quantity'
 import { supports } from '../driver'
-import { validationError, Section, type FormProps } from './Section'
+import { Section, type FormProps } from './Section'
 
 interface SizeForm {
   cpus: string

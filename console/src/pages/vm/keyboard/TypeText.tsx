@@ -2,8 +2,9 @@
 // layout is remembered in this browser.
 import type RFB from '@novnc/novnc'
 import { useEffect, useRef, useState } from 'react'
-import { SelectField, TextArea } from '../../../components/Field'
-import { FormDialog } from '../../../components/FormDialog'
+import { Checkbox } from '../../../components/form/Checkbox'
+import { SelectField, TextArea } from '../../../components/form/Field'
+import { FormDialog } from '../../../components/form/FormDialog'
 import { useStored } from '../../../components/hooks'
 import { LAYOUTS, type LayoutId } from './layouts'
 import { pressesOf } from './presses'
@@ -39,9 +40,7 @@ export function TypeText({ rfb, name, onClose }: { rfb: RFB; name: string; onClo
             label="Keyboard layout" value={layout} options={OPTIONS} onChange={(event) => keep(event.target.value)}
             hint="The layout configured in the guest. Typing directly on the screen sends physical key positions and ignores this setting."
           />
-          <label className="flex items-center gap-2">
-            <input type="checkbox" className="size-4 accent-accent" checked={enter} onChange={(event) => setEnter(event.target.checked)} /> Press Enter after it
-          </label>
+          <Checkbox label="Press Enter after it" checked={enter} onChange={setEnter} />
           {done !== undefined && (
             <p role="status" className="text-dim">
               {done} of {all.length} keys pressed

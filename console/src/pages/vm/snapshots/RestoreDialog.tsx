@@ -5,6 +5,7 @@ import { asProblem, type Problem } from '../../../api/client'
 import type { Snapshot, Vm } from '../../../api/types'
 import { CommandLine } from '../../../components/Copy'
 import { Dialog } from '../../../components/Dialog'
+import { Checkbox } from '../../../components/form/Checkbox'
 import { dateTime, span } from '../../../components/format'
 import { useNow } from '../../../components/hooks'
 import { ProblemBox } from '../../../components/Problem'
@@ -48,7 +49,7 @@ export function RestoreDialog({ vm, snapshot, onClose }: Props) {
       <div className="space-y-3">
         {problem && <ProblemBox error={problem} compact />}
         <DataLossWarning vm={vm} snapshot={snapshot} />
-        {up && <Tick checked={stop} onChange={setStop} text={`${vm.meta.name} is ${vm.status.state}: stop it first, and start it again afterwards`} />}
+        {up && <Checkbox multiline checked={stop} onChange={setStop} label={`${vm.meta.name} is ${vm.status.state}: stop it first, and start it again afterwards`} />}
         <CommandLine text={`novacron snapshot restore ${vm.meta.name} ${name}${up ? ' --stop' : ''}`} stacked />
       </div>
     </Dialog>
@@ -71,14 +72,5 @@ function DataLossWarning({ vm, snapshot }: { vm: Vm; snapshot: Snapshot }) {
         All snapshots are kept, including newer ones. To keep the current state, take a snapshot first.
       </p>
     </>
-  )
-}
-
-function Tick({ checked, onChange, text }: { checked: boolean; onChange: (on: boolean) => void; text: string }) {
-  return (
-    <label className="flex items-start gap-2">
-      <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={checked} onChange={(event) => onChange(event.target.checked)} />
-      <span>{text}</span>
-    </label>
   )
 }

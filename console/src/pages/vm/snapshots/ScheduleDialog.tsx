@@ -3,9 +3,9 @@ import { useState } from 'react'
 import { patchVm } from '../../../api/actions'
 import type { Vm } from '../../../api/types'
 import { CommandLine } from '../../../components/Copy'
-import { TextField } from '../../../components/Field'
-import { errorAt, FormDialog } from '../../../components/FormDialog'
-import { CADENCES, commandLine, fieldsOf, scheduleOf, invalidField, type Cadence } from './schedule'
+import { TextField } from '../../../components/form/Field'
+import { errorAt, FormDialog } from '../../../components/form/FormDialog'
+import { CADENCES, commandLine, fieldsOf, invalidField, scheduleOf, type Cadence } from './schedule'
 
 const WHEN: Record<Cadence, string> = {
   hourly: 'every hour', daily: 'every day', weekly: 'every Monday', monthly: 'on the first of a month',

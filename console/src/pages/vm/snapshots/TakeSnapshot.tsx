@@ -5,11 +5,11 @@ import { forEachOf } from '../../../api/batch'
 import { useList } from '../../../api/queries'
 import type { Vm } from '../../../api/types'
 import { CommandLine } from '../../../components/Copy'
-import { TextField } from '../../../components/Field'
+import { TextField } from '../../../components/form/Field'
+import { errorAt, FormDialog } from '../../../components/form/FormDialog'
 import { count } from '../../../components/format'
-import { errorAt, FormDialog } from '../../../components/FormDialog'
 import { notify, notifyError } from '../../../components/notices'
-import { shortName, proposeSnapshotName, snapshotsOf } from './names'
+import { proposeSnapshotName, shortName, snapshotsOf } from './names'
 
 export function TakeSnapshot({ vms, onClose }: { vms: Vm[]; onClose: () => void }) {
   const [first] = vms

@@ -1,8 +1,8 @@
 // A form in a dialog. It prevents double submission and shows server errors at their fields.
 import { useId, useState, type ReactNode } from 'react'
-import { asProblem, type Problem } from '../api/client'
-import { Dialog } from './Dialog'
-import { ProblemBox } from './Problem'
+import { asProblem, type Problem } from '../../api/client'
+import { Dialog } from '../Dialog'
+import { ProblemBox } from '../Problem'
 
 interface Props {
   title: string

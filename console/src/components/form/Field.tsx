@@ -1,5 +1,6 @@
 // Form fields with a label, a hint and a validation error.
 import { useId, type InputHTMLAttributes, type ReactNode, type SelectHTMLAttributes, type TextareaHTMLAttributes } from 'react'
+import type { Choice } from './choices'
 
 interface Frame {
   label: string
@@ -45,11 +46,6 @@ export function TextArea({ label, hint, error, ...input }: Frame & TextareaHTMLA
       {(ids) => <textarea className="input" rows={4} spellCheck={false} {...input} {...ids} />}
     </Field>
   )
-}
-
-interface Choice {
-  value: string
-  label: string
 }
 
 export function SelectField({

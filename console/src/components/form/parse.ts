@@ -1,0 +1,36 @@
+// Reads the text of form fields when the form is submitted. Invalid text throws a problem that names the API field.
+import { Problem } from '../../api/client'
+import { readQuantity, type Measure } from '../quantity'
+
+/** A client-side validation error, which is shown at its field like one from the server. */
+export function validationError(field: string, message: string, hint?: string): Problem {
+  return new Problem({ status: 0, code: 'invalid', message, field, hint })
+}
+
+/** Splits a list that is separated by spaces or commas. */
+export const splitList = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
+
+/** Reads a size in bytes or a duration in seconds. Returns `undefined` for an empty field. */
+export function quantityField(field: string, text: string, measure: Measure): number | undefined {
+  if (!text.trim()) return undefined
+  const value = readQuantity(text, measure)
+  if (typeof value === 'string') throw validationError(field, value)
+  return value
+}
+
+/** Returns `undefined` for an empty field. */
+export function numberField(field: string, text: string): number | undefined {
+  if (!text.trim()) return undefined
+  const value = Number(text.trim().replace(/%$/, ''))
+  if (!Number.isFinite(value)) throw validationError(field, `"${text}" is not a number`)
+  return value
+}
+
+/** Parses `a=b, c=d`. */
+export function readPairs(field: string, text: string): [string, string][] {
+  return splitList(text.replace(/\s*=\s*/g, '=')).map((item) => {
+    const [key, value, ...rest] = item.split('=')
+    if (!key || value === undefined || rest.length > 0) throw validationError(field, `"${item}" needs one equals sign between two names`)
+    return [key, value]
+  })
+}

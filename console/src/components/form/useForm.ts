@@ -1,0 +1,33 @@
+// The state of a form, and the props that connect its fields to that state and to the server's errors.
+import { useState, type ChangeEvent } from 'react'
+import type { Problem } from '../../api/client'
+import { errorAt } from './FormDialog'
+
+interface Binding {
+  value: string
+  error: string | undefined
+  onChange: (event: ChangeEvent<HTMLInputElement | HTMLSelectElement | HTMLTextAreaElement>) => void
+}
+
+/** Includes enumerations: the options of their select field must be values of the enumeration. */
+type TextKey<T> = { [K in keyof T]: T[K] extends string ? K : never }[keyof T]
+
+export interface Form<T> {
+  values: T
+  set: (change: Partial<T>) => void
+  /** The props of a text or select field, with the server's error about the API `fields`. */
+  bind: (key: TextKey<T>, problem?: Problem, ...fields: string[]) => Binding
+}
+
+export function useForm<T extends object>(initial: T): Form<T> {
+  const [values, setValues] = useState(initial)
+  return {
+    values,
+    set: (change) => setValues((before) => ({ ...before, ...change })),
+    bind: (key, problem, ...fields) => ({
+      value: values[key] as string,
+      error: errorAt(problem, ...fields),
+      onChange: ({ target: { value } }) => setValues((before) => ({ ...before, [key]: value })),
+    }),
+  }
+}
