@@ -7,7 +7,7 @@ import type { Task } from '../../api/types'
 import { useNow, useStored } from '../../components/hooks'
 import { Skeleton } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
-import { CancelTask, TaskProgress, TaskTarget, taskMark, took } from '../../pages/tasks/parts'
+import { CancelTask, taskMark, TaskProgress, TaskTarget, took } from '../../components/task/TaskSummary'
 import { failedTasks, newestFirst, type Tab } from './drawerTasks'
 
 const TaskDetails = lazy(() => import('../../pages/tasks/TaskDetails').then((module) => ({ default: module.TaskDetails })))

@@ -34,3 +34,6 @@ export function readPairs(field: string, text: string): [string, string][] {
     return [key, value]
   })
 }
+
+/** Validation errors by API field name. */
+export type FieldErrors = Partial<Record<string, string>>

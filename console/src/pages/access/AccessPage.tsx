@@ -4,6 +4,7 @@ import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
 import type { Grant } from '../../api/types'
 import { useProject } from '../../app/project'
+import { scopeLabel } from '../../components/access/scope'
 import { ageColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
@@ -11,7 +12,6 @@ import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { GrantRole } from './GrantRole'
-import { scopeLabel } from './scope'
 
 const userOf = (grant: Grant) => grant.spec.user.name
 const called = (grant: Grant) => `${grant.spec.role} in ${scopeLabel(grant)} from ${userOf(grant)}`

@@ -1,10 +1,10 @@
 // The form that grants a role to a user.
 import { useState } from 'react'
 import { createGrant } from '../../api/actions'
+import { RoleFields } from '../../components/access/RoleFields'
+import { parseScope } from '../../components/access/scope'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
-import { RoleFields } from './RoleFields'
-import { parseScope } from './scope'
 
 export function GrantRole({ project, onClose }: { project: string; onClose: () => void }) {
   const [user, setUser] = useState('')

@@ -5,17 +5,6 @@ export type LabelMap = Record<string, string>
 
 export const SEVERITIES = [{ value: 'info', label: 'Info' }, { value: 'warning', label: 'Warning' }, { value: 'critical', label: 'Critical' }]
 
-/** A built-in rule raises an alert for the operators and one for the project; a user who sees both needs only the first. */
-export function withoutCopies(alerts: Alert[]): Alert[] {
-  const originals = new Set(alerts.filter((alert) => alert.spec.scope === 'cluster').map((alert) => alert.spec.fingerprint))
-  return alerts.filter((alert) => alert.spec.scope === 'cluster' || !originals.has(alert.spec.fingerprint))
-}
-
-export function alertState(alert: Alert): string {
-  const { state, evaluation } = alert.status
-  return state === 'firing' && evaluation?.silenced_by?.length ? 'silenced' : (state ?? 'pending')
-}
-
 export function formatLabels(labels: LabelMap | undefined): string {
   return Object.entries(labels ?? {}).map(([name, value]) => `${name}=${value}`).join(', ')
 }

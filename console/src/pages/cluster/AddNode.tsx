@@ -5,12 +5,13 @@ import type { MemberRole, NewJoinToken } from '../../api/types'
 import { CopyButton } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
 import { Checkbox } from '../../components/form/Checkbox'
+import type { Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { count, dateTime } from '../../components/format'
 import { joinTokenSpec, MAX_NODES, parseNodeCount } from './joinToken'
 
-const ROLES: { value: MemberRole; label: string }[] = [
+const ROLES: Choice<MemberRole>[] = [
   { value: 'auto', label: 'Automatic: votes when quorum needs it' },
   { value: 'voter', label: 'Voter: always votes' },
   { value: 'worker', label: 'Worker: never votes' },

@@ -5,10 +5,10 @@ import { useEvents } from '../../api/queries'
 import type { ClusterEvent } from '../../api/types'
 import { useProject } from '../../app/project'
 import { CommandLine } from '../../components/Copy'
+import { EventList } from '../../components/EventList'
 import { Checkbox } from '../../components/form/Checkbox'
 import { Empty, Loaded, Page } from '../../components/Page'
 import { useListState } from '../../components/table/listState'
-import { EventList } from './EventList'
 import { eventMatches } from './filter'
 
 export function EventsPage() {

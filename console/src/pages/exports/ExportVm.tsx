@@ -3,7 +3,7 @@ import { exportPath } from '../../api/actions'
 import { objectPath } from '../../api/kinds'
 import { useList } from '../../api/queries'
 import type { Vm } from '../../api/types'
-import { snapshotsOf } from '../vm/snapshots/names'
+import { snapshotsOf } from '../../components/vm/snapshots'
 import { ExportDialog } from './ExportDialog'
 import { exportSources } from './exportSources'
 

@@ -1,6 +1,6 @@
 // The points in time that can be exported: the current state if no guest is writing, and the snapshots.
 import type { Snapshot, Vm } from '../../api/types'
-import { shortName, takenAt } from '../vm/snapshots/names'
+import { shortName, takenAt } from '../../components/vm/snapshots'
 
 export interface ExportSource {
   label: string

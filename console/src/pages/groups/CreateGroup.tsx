@@ -3,11 +3,12 @@ import { useState } from 'react'
 import { createGroup } from '../../api/actions'
 import type { GroupSpec } from '../../api/types'
 import { Checkbox } from '../../components/form/Checkbox'
+import type { Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 
-const POLICIES: { value: GroupSpec['policy']; label: string }[] = [
+const POLICIES: Choice<GroupSpec['policy']>[] = [
   { value: 'anti_affinity', label: 'Anti-affinity: keep VMs apart' },
   { value: 'affinity', label: 'Affinity: keep VMs together' },
 ]

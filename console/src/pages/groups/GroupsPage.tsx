@@ -11,8 +11,8 @@ import { RowRename } from '../../components/RenameDialog'
 import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
+import { ruleOf } from '../../components/vm/groupRule'
 import { CreateGroup } from './CreateGroup'
-import { ruleOf } from './rule'
 
 const COLUMNS: Column<Group>[] = [
   nameColumn(),

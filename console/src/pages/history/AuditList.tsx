@@ -3,8 +3,8 @@ import { Link } from '@tanstack/react-router'
 import type { AuditEntry } from '../../api/types'
 import { dateTime } from '../../components/format'
 import { DetailList } from '../../components/Page'
+import { RefLink } from '../../components/RefLink'
 import { StateMark } from '../../components/StateMark'
-import { RefLink } from '../tasks/parts'
 import { changeText, difference } from './change'
 
 export function AuditList({ entries }: { entries: AuditEntry[] }) {

@@ -1,7 +1,7 @@
 // Finished tasks, newest first, with their errors.
 import type { Task } from '../../api/types'
 import { dateTime } from '../../components/format'
-import { taskMark, TaskTarget, took } from '../tasks/parts'
+import { taskMark, TaskTarget, took } from '../../components/task/TaskSummary'
 
 export function FinishedTasks({ tasks }: { tasks: Task[] }) {
   return (

@@ -5,8 +5,8 @@ import { createImage } from '../../api/actions'
 import { catalogueQuery } from '../../api/queries'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { nameFromEntry } from '../../components/image/names'
 import { ProblemBox } from '../../components/Problem'
-import { nameFromEntry } from './names'
 
 export function ImportFromCatalogue({ project, onClose }: { project: string; onClose: () => void }) {
   const catalogue = useQuery(catalogueQuery)

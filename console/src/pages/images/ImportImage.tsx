@@ -3,7 +3,7 @@ import { useState } from 'react'
 import { createImage } from '../../api/actions'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
-import { nameFromFile } from './names'
+import { nameFromFile } from '../../components/image/names'
 
 export function ImportImage({ project, onClose }: { project: string; onClose: () => void }) {
   const [url, setUrl] = useState('')

@@ -4,10 +4,10 @@ import type { UploadState } from '../../api/upload'
 import { Checkbox } from '../../components/form/Checkbox'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
-import { FileField, UploadProgress } from './FileParts'
-import { formatOfName } from './formats'
-import { nameFromFile } from './names'
-import { sendImage } from './sendImage'
+import { FileField, UploadProgress } from '../../components/image/FileParts'
+import { formatOfName } from '../../components/image/formats'
+import { nameFromFile } from '../../components/image/names'
+import { sendImage } from '../../components/image/sendImage'
 
 export function UploadImage({ project, onClose }: { project: string; onClose: () => void }) {
   const [file, setFile] = useState<File>()

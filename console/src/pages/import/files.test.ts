@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { asOneFile } from '../images/archive'
-import { matchingName, readDefinition, withExtents, requireDefaultDisks, unambiguousName } from './files'
+import { asOneFile } from '../../components/image/archive'
+import { matchingName, readDefinition, requireDefaultDisks, unambiguousName, withExtents } from './files'
 
 test('the descriptor of an OVA is found behind a disk', async () => {
   const archive = asOneFile([new File(['disk'], 'a.vmdk'), new File(['<Envelope/>'], 'a.ovf')])

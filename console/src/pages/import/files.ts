@@ -1,6 +1,6 @@
 // Finds a VM's definition and disks among the files that the user has chosen.
 import { Problem } from '../../api/client'
-import { asOneFile } from '../images/archive'
+import { asOneFile } from '../../components/image/archive'
 
 const BLOCK = 512
 const TEXT_BYTES_MAX = 800 << 10

@@ -4,9 +4,9 @@ import { asProblem, request } from '../../api/client'
 import type { ImportPlan, Vm } from '../../api/types'
 import { previousUploadState, type UploadState } from '../../api/upload'
 import { commandLine } from '../../components/command'
-import { requireExpected, type Expected } from '../images/formats'
-import { sendImage } from '../images/sendImage'
-import { untilReady } from '../vms/importVm'
+import { requireExpected, type Expected } from '../../components/image/formats'
+import { sendImage } from '../../components/image/sendImage'
+import { untilReady } from '../../components/image/untilReady'
 
 export interface ImportForm {
   name: string

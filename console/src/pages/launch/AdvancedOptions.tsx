@@ -2,34 +2,19 @@
 import { useList } from '../../api/queries'
 import type { CpuModel, Firmware, Ha, NumaPolicy, Preset, RestartPolicy } from '../../api/types'
 import { Checkbox } from '../../components/form/Checkbox'
+import type { Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
-import { DeviceCounts } from '../devices/DeviceCounts'
-import { CPU_MODELS, FIRMWARES, PRESETS } from '../vm/hardware/Machine'
-import { NUMA_POLICIES, PINNING_LABEL } from '../vm/hardware/Numa'
-import { useProfileOptions } from '../vm/hardware/Performance'
+import { DeviceCounts } from '../../components/vm/DeviceCounts'
+import { CPU_MODELS, FIRMWARES, HA_OPTIONS, HA_PORTS_HINT, NUMA_POLICIES, PINNING_LABEL, PRESETS, RESTART_POLICIES, useProfileOptions } from '../../components/vm/options'
 import type { LaunchForm } from './draft'
 import type { PartProps } from './LaunchPage'
 
-export const RESTART_POLICIES: { value: RestartPolicy; label: string }[] = [
-  { value: 'on_failure', label: 'On failure' },
-  { value: 'always', label: 'Always, even after a guest shutdown' },
-  { value: 'never', label: 'Never' },
-]
-
-export const HA_OPTIONS: { value: Ha; label: string }[] = [
-  { value: 'none', label: 'Off' },
-  { value: 'restart', label: 'Restart on another node' },
-]
-
-/** Shown when a VM with forwarded ports enables high availability. */
-export const HA_PORTS_HINT = 'After a failover, forwarded ports are at the new node’s address.'
-
-const ORDERS: { value: LaunchForm['boot']; label: string }[] = [
+const ORDERS: Choice<LaunchForm['boot']>[] = [
   { value: '', label: 'Disk, then CD-ROM' },
   { value: 'cdrom', label: 'CD-ROM, then disk' },
 ]
 
-const GUEST_AGENT_MODES: { value: LaunchForm['guestAgent']; label: string }[] = [
+const GUEST_AGENT_MODES: Choice<LaunchForm['guestAgent']>[] = [
   { value: '', label: 'Install in catalogue images' },
   { value: 'install', label: 'Install' },
   { value: 'unrestricted', label: 'Install, and allow exec on the RHEL family' },

@@ -1,8 +1,8 @@
 // Shows which nodes have capacity for the new VM.
 import { useList } from '../../api/queries'
+import { capacityShortfall } from '../../components/node/capacity'
 import { parseQuantity } from '../../components/quantity'
 import { StateMark } from '../../components/StateMark'
-import { capacityShortfall } from '../nodes/capacity'
 import type { LaunchForm } from './draft'
 
 const NODES_NAMED = 4

@@ -2,8 +2,8 @@
 import { useList } from '../../api/queries'
 import type { Network } from '../../api/types'
 import { SelectField, TextField } from '../../components/form/Field'
-import { isFiltered, PortFields } from '../networks/PortFields'
-import { portForm } from '../networks/portForm'
+import { isFiltered, PortFields } from '../../components/vm/PortFields'
+import { portForm } from '../../components/vm/portForm'
 import type { PartProps } from './LaunchPage'
 
 const isLaterNic = (field: string): boolean => /^spec\.nics\[[1-9]/.test(field)

@@ -1,11 +1,11 @@
 // A summary of the VM to launch.
 import type { Image } from '../../api/types'
 import { bytes, words } from '../../components/format'
-import { parseQuantity } from '../../components/quantity'
+import { machineDisks } from '../../components/image/machineDisks'
 import { DetailList } from '../../components/Page'
-import { FIRMWARES } from '../vm/hardware/Machine'
+import { parseQuantity } from '../../components/quantity'
+import { FIRMWARES } from '../../components/vm/options'
 import type { LaunchForm } from './draft'
-import { machineDisks } from './machine'
 
 export function Summary({ form, image, hasDisk }: { form: LaunchForm; image: Image | undefined; hasDisk: boolean }) {
   const size = (text: string) => {

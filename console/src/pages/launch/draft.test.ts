@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
-import { cliLine, EMPTY_FORM, proposeName, readForm, readPorts } from './draft'
+import { readPorts } from '../../components/vm/portForwards'
+import { cliLine, EMPTY_FORM, proposeName, readForm } from './draft'
 
 const form = { ...EMPTY_FORM, image: 'debian-12', name: 'web' }
 

@@ -1,10 +1,11 @@
 // The launch form's state, and its conversion to an API request and a CLI command.
-import type { CloudInit, CpuModel, Firmware, Ha, NumaPolicy, PortForward, Preset, RestartPolicy, VmDraft, VmSpec } from '../../api/types'
-import { splitList } from '../../components/form/parse'
+import type { CloudInit, CpuModel, Firmware, Ha, NumaPolicy, Preset, RestartPolicy, VmDraft, VmSpec } from '../../api/types'
+import { splitList, type FieldErrors } from '../../components/form/parse'
 import { bytesFlag } from '../../components/format'
 import { parseQuantity, readQuantity } from '../../components/quantity'
-import { requestsOf, type Counts } from '../devices/DeviceCounts'
-import { portSettings, type PortForm } from '../networks/portForm'
+import { requestsOf, type Counts } from '../../components/vm/DeviceCounts'
+import { portSettings, type PortForm } from '../../components/vm/portForm'
+import { readPorts } from '../../components/vm/portForwards'
 
 export interface LaunchForm {
   /** Its name, or an entry of the catalogue such as `debian/12`. */
@@ -64,9 +65,6 @@ export const EMPTY_FORM: LaunchForm = {
   network: '', moreNetworks: '', ports: '', pool: '', restart: 'on_failure', ha: 'none', preset: 'linux', firmware: 'bios', cpuModel: 'baseline', tpm: false, boot: '', numa: 'preferred',
   profile: 'balanced', pinned: false, devices: {}, guestAgent: '', labels: '',
 }
-
-/** Validation errors by API field name. */
-export type FieldErrors = Partial<Record<string, string>>
 
 const NAME = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/
 
@@ -140,25 +138,6 @@ function cloudInit(form: LaunchForm, keys: string[]): CloudInit {
   if (form.userData.trim()) cloud.user_data = form.userData
   if (form.guestAgent) cloud.guest_agent = form.guestAgent
   return cloud
-}
-
-/** Parses `[ADDR:]HOST:GUEST[/udp]`, separated by spaces or commas. Returns an error message for invalid input. */
-export function readPorts(text: string): PortForward[] | string {
-  const ports: PortForward[] = []
-  for (const word of splitList(text)) {
-    const match = /^(?:(\[[0-9a-f:.]+\]|[0-9.]+):)?(\d{1,5}):(\d{1,5})(?:\/(tcp|udp))?$/i.exec(word)
-    const host = Number(match?.[2])
-    const guest = Number(match?.[3])
-    if (!match || !isPort(host) || !isPort(guest)) return `“${word}” is not a port forward; write HOST:GUEST, such as 8080:80`
-    const port: PortForward = { host, guest, protocol: match[4]?.toLowerCase() === 'udp' ? 'udp' : 'tcp' }
-    if (match[1]) port.address = match[1].replace(/[[\]]/g, '')
-    ports.push(port)
-  }
-  return ports
-}
-
-function isPort(port: number): boolean {
-  return port >= 1 && port <= 65535
 }
 
 function readLabelPairs(text: string): Record<string, string> | undefined {

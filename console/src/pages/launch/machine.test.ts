@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest'
 import type { Image } from '../../api/types'
+import { machineDisks } from '../../components/image/machineDisks'
 import { EMPTY_FORM, readForm } from './draft'
-import { machineDisks, machineFields } from './machine'
+import { machineFields } from './machine'
 
 const image = {
   meta: { name: 'web' },

@@ -1,6 +1,6 @@
 // Prefills the launch form from an exported VM.
 import type { Image } from '../../api/types'
-import { bytes, bytesFlag } from '../../components/format'
+import { bytesFlag } from '../../components/format'
 import type { LaunchForm } from './draft'
 
 /** The form fields that the image sets. Its disks keep their sizes. */
@@ -11,10 +11,4 @@ export function machineFields(image: Image | undefined): Partial<LaunchForm> {
     whole: true, size: 'custom', cpus: String(machine.cpus), memory: bytesFlag(machine.memory), disk: '',
     preset: machine.preset, firmware: machine.firmware, tpm: machine.tpm, restart: machine.restart,
   }
-}
-
-/** `root 10 GiB, data 1 GiB`. */
-export function machineDisks(image: Image | undefined): string {
-  const disks = image?.status.content?.machine?.disks ?? []
-  return disks.map((disk) => `${disk.name} ${bytes(disk.size)}`).join(', ') || 'none'
 }

@@ -4,8 +4,8 @@ import { useAllProjects } from '../../api/allProjects'
 import type { Node, Vm } from '../../api/types'
 import { useProject } from '../../app/project'
 import { bytes, cpus } from '../../components/format'
+import { shareText } from '../../components/node/numa'
 import { Meter, Panel } from '../../components/Page'
-import { shareText } from '../vm/hardware/Numa'
 
 type Cell = NonNullable<Node['status']['report']>['cells'][number]
 

@@ -1,7 +1,7 @@
 // Finds problems that need attention: alerts, failed or pending VMs, failed tasks, full pools, unresponsive nodes.
 import type { Alert, Node, Pool, Task, Vm } from '../../api/types'
-import { alertState, withoutCopies } from '../alerts/alerts'
-import { refHref } from '../tasks/href'
+import { alertState, withoutCopies } from '../../components/alertState'
+import { refHref } from '../../components/href'
 
 export interface AttentionItem {
   id: string

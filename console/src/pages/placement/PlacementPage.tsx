@@ -11,7 +11,7 @@ import { notifyError } from '../../components/notices'
 import { Loaded, Page, Panel } from '../../components/Page'
 import { sentence } from '../../components/Problem'
 import { readListSearch, useListState } from '../../components/table/listState'
-import { Moves } from './Moves'
+import { Moves } from '../../components/task/Moves'
 import { LOADS, Rebalancer } from './Rebalancer'
 
 /** The watch stream does not cover this result, so the page polls. */

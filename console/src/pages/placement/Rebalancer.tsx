@@ -4,6 +4,7 @@ import { useState } from 'react'
 import { request } from '../../api/client'
 import type { components } from '../../api/schema'
 import { CommandLine } from '../../components/Copy'
+import type { Choice } from '../../components/form/choices'
 import { DialogButton } from '../../components/form/DialogButton'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
@@ -15,7 +16,7 @@ type Settings = Required<components['schemas']['RebalancerSettings']>
 const PATH = '/v1/cluster/rebalancer'
 const POLL_MS = 10_000
 
-export const LOADS: { value: string; label: string }[] = [
+export const LOADS: Choice[] = [
   { value: 'allocated', label: 'Allocated CPU and memory' }, { value: 'measured', label: 'Measured use' }, { value: 'forecast', label: 'Forecast for the next hour' },
 ]
 

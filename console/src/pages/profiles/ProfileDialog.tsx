@@ -5,7 +5,7 @@ import type { NumaPolicy, Profile } from '../../api/types'
 import { Checkbox } from '../../components/form/Checkbox'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
-import { NUMA_POLICIES } from '../vm/hardware/Numa'
+import { NUMA_POLICIES } from '../../components/vm/options'
 
 const NUMBERS = [
   { field: 'io_threads', label: 'I/O threads', hint: '0 to 16' },

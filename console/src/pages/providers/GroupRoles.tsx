@@ -3,10 +3,10 @@ import { useState } from 'react'
 import { patchProvider } from '../../api/actions'
 import type { GroupRole, Provider } from '../../api/types'
 import { useProject } from '../../app/project'
+import { RoleFields } from '../../components/access/RoleFields'
+import { parseScope, scopeLabel } from '../../components/access/scope'
 import { TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
-import { RoleFields } from '../access/RoleFields'
-import { parseScope, scopeLabel } from '../access/scope'
 
 interface Props {
   provider: Provider

@@ -4,14 +4,14 @@ import type { ReactNode } from 'react'
 import { Problem } from '../../api/client'
 import { useEvents } from '../../api/queries'
 import type { Balance, LogLine, Task } from '../../api/types'
+import { EventList } from '../../components/EventList'
 import { dateTime } from '../../components/format'
 import { useNow } from '../../components/hooks'
 import { DetailList } from '../../components/Page'
 import { ProblemBox, sentence } from '../../components/Problem'
-import { EventList } from '../events/EventList'
-import { Moves } from '../placement/Moves'
-import { taskMark, TaskProgress, took } from './parts'
-import { eventsDuring, formatMigrationStats, taskLog } from './progress'
+import { Moves } from '../../components/task/Moves'
+import { eventsDuring, formatMigrationStats, taskLog } from '../../components/task/progress'
+import { taskMark, TaskProgress, took } from '../../components/task/TaskSummary'
 
 type Detail = [string, ReactNode]
 

@@ -4,7 +4,7 @@ import { called } from '../../api/kinds'
 import { useObject } from '../../api/queries'
 import { useProject } from '../../app/project'
 import { Loaded, Page, Panel } from '../../components/Page'
-import { CancelTask, taskMark } from './parts'
+import { CancelTask, taskMark } from '../../components/task/TaskSummary'
 import { TaskDetails } from './TaskDetails'
 import { TaskTrace } from './TaskTrace'
 

@@ -9,7 +9,7 @@ import { useNow } from '../../components/hooks'
 import { Empty } from '../../components/Page'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { CancelTask, taskMark, TaskProgress, TaskTarget, took } from './parts'
+import { CancelTask, taskMark, TaskProgress, TaskTarget, took } from '../../components/task/TaskSummary'
 
 function Kind({ task }: { task: Task }) {
   return (

@@ -5,11 +5,11 @@ import { useState } from 'react'
 import type { Vm } from '../../api/types'
 import { Menu } from '../../components/Menu'
 import { verbsFor } from '../../components/state'
+import { supports } from '../../components/vm/driver'
 import { runVerb } from '../vms/actions'
 import { ForcePowerDialog, type ForceAction } from '../vms/ForcePowerDialog'
 import { powerItems } from '../vms/powerItems'
 import { VmMenu } from '../vms/VmMenu'
-import { supports } from './driver'
 
 export function VmActions({ vm, onDeleted, onRenamed }: { vm: Vm; onDeleted: () => void; onRenamed: (name: string) => void }) {
   const params = { project: vm.meta.project ?? 'default', name: vm.meta.name }

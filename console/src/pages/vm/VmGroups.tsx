@@ -6,7 +6,7 @@ import type { Vm } from '../../api/types'
 import { Checkbox } from '../../components/form/Checkbox'
 import { FormDialog } from '../../components/form/FormDialog'
 import { Panel } from '../../components/Page'
-import { ruleOf } from '../groups/rule'
+import { ruleOf } from '../../components/vm/groupRule'
 
 export function VmGroups({ vm }: { vm: Vm }) {
   const [open, setOpen] = useState(false)

@@ -3,7 +3,7 @@ import { objectPath } from '../../api/kinds'
 import type { Vm } from '../../api/types'
 import { LogView } from '../../components/log/LogView'
 import { useListState } from '../../components/table/listState'
-import { driverOf } from './driver'
+import { driverOf } from '../../components/vm/driver'
 
 const SOURCES = { serial: 'Serial', qemu: 'QEMU', agent: 'Agent' }
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Vm } from '../../api/types'
-import { addressText, connectLines, endpoints, guestText } from './connect'
+import { addressText, connectLines, endpoints, guestText } from '../../components/vm/connect'
 
 test('forwarded ports become lines to connect with', () => {
   const vm = {

@@ -7,7 +7,7 @@ import { Checkbox } from '../../components/form/Checkbox'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { NoLabels } from '../../components/form/restoreOptions'
-import { readyOf } from '../vm/snapshots/names'
+import { readyOf } from '../../components/vm/snapshots'
 
 export function CloneVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const snapshots = readyOf(vm.meta.name, useList('snapshot', vm.meta.project ?? 'default').data?.items ?? [])

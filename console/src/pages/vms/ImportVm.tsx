@@ -7,8 +7,8 @@ import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
-import { FileField, UploadProgress } from '../images/FileParts'
-import { nameFromFile } from '../images/names'
+import { FileField, UploadProgress } from '../../components/image/FileParts'
+import { nameFromFile } from '../../components/image/names'
 import { createVmFromImage, fetchVmExport, uploadVmExport } from './importVm'
 
 export function ImportVm({ project, onClose }: { project: string; onClose: () => void }) {

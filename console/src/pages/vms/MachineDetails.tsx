@@ -1,8 +1,8 @@
 // The hardware of an exported VM.
 import type { Image } from '../../api/types'
 import { bytes } from '../../components/format'
+import { machineDisks } from '../../components/image/machineDisks'
 import { DetailList } from '../../components/Page'
-import { machineDisks } from '../launch/machine'
 
 export function MachineDetails({ image }: { image: Image }) {
   const machine = image.status.content?.machine

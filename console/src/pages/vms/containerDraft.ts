@@ -1,7 +1,8 @@
 // The container form, as a request and as the equivalent CLI command.
 import type { VmDraft } from '../../api/types'
+import type { FieldErrors } from '../../components/form/parse'
 import { readQuantity } from '../../components/quantity'
-import { readPorts, type FieldErrors } from '../launch/draft'
+import { readPorts } from '../../components/vm/portForwards'
 
 export interface ContainerForm {
   driver: 'containerd' | 'docker'

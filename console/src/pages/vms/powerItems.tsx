@@ -3,7 +3,7 @@ import { Pause, Play, Power, RotateCcw, Square, Zap } from 'lucide-react'
 import type { Vm } from '../../api/types'
 import type { MenuItem } from '../../components/Menu'
 import { verbsFor } from '../../components/state'
-import { supports, type Capability } from '../vm/driver'
+import { supports, type Capability } from '../../components/vm/driver'
 import { runVerb } from './actions'
 import type { ForceAction } from './ForcePowerDialog'
 

@@ -5,7 +5,7 @@ import { useList } from '../../api/queries'
 import type { DiskBus, Volume } from '../../api/types'
 import { SelectField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
-import { BusField } from './BusField'
+import { BusField } from '../../components/vm/BusField'
 
 export function AttachDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
   const project = volume.meta.project ?? 'default'

@@ -8,7 +8,7 @@ import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { quantityField, validationError } from '../../components/form/parse'
 import { bytesFlag } from '../../components/format'
-import { driverOf } from '../vm/driver'
+import { driverOf } from '../../components/vm/driver'
 
 export function ChangeButton({ volume }: { volume: Volume }) {
   const [open, setOpen] = useState(false)

@@ -6,7 +6,7 @@ import { useList } from '../../api/queries'
 import type { Volume } from '../../api/types'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
-import { readyOf } from '../vm/snapshots/names'
+import { readyOf } from '../../components/vm/snapshots'
 
 export function CloneButton({ volume }: { volume: Volume }) {
   const [open, setOpen] = useState(false)

@@ -4,8 +4,8 @@ import type { Vm, VmPatch } from '../../../api/types'
 import { TextArea, TextField } from '../../../components/form/Field'
 import { errorAt } from '../../../components/form/FormDialog'
 import { DetailList } from '../../../components/Page'
+import { imageOf } from '../../../components/vm/driver'
 import { lines } from '../../vms/containerDraft'
-import { imageOf } from '../driver'
 import { Section, type FormProps } from './Section'
 
 interface ContainerForm {

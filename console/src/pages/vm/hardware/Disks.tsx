@@ -11,9 +11,9 @@ import { bytes } from '../../../components/format'
 import { notifyError } from '../../../components/notices'
 import { Panel } from '../../../components/Page'
 import { StateMark } from '../../../components/StateMark'
-import { BusField } from '../../volumes/BusField'
+import { BusField } from '../../../components/vm/BusField'
+import { supports } from '../../../components/vm/driver'
 import { ChangeButton } from '../../volumes/ChangeVolume'
-import { supports } from '../driver'
 
 export function Disks({ vm }: { vm: Vm }) {
   const [attaching, setAttaching] = useState(false)

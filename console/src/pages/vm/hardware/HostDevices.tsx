@@ -2,7 +2,7 @@
 import { useList } from '../../../api/queries'
 import type { Vm } from '../../../api/types'
 import { errorAt } from '../../../components/form/FormDialog'
-import { DeviceCounts, requestsOf, type Counts } from '../../devices/DeviceCounts'
+import { DeviceCounts, requestsOf, type Counts } from '../../../components/vm/DeviceCounts'
 import { Section } from './Section'
 
 interface DevicesForm {

@@ -4,6 +4,7 @@ import { Checkbox } from '../../../components/form/Checkbox'
 import { SelectField } from '../../../components/form/Field'
 import { errorAt } from '../../../components/form/FormDialog'
 import { DetailList } from '../../../components/Page'
+import { CPU_MODELS, FIRMWARES, PRESETS } from '../../../components/vm/options'
 import { Section, type FormProps } from './Section'
 
 interface MachineForm {
@@ -12,21 +13,6 @@ interface MachineForm {
   cpu_model: CpuModel
   tpm: boolean
 }
-
-export const PRESETS: { value: Preset; label: string }[] = [
-  { value: 'linux', label: 'Linux: virtio devices, UTC' },
-  { value: 'windows', label: 'Windows: SATA, e1000e, local time' },
-]
-export const FIRMWARES: { value: Firmware; label: string }[] = [
-  { value: 'bios', label: 'BIOS' },
-  { value: 'uefi', label: 'UEFI' },
-  { value: 'uefi_secure', label: 'UEFI with secure boot' },
-]
-/** The CPU model determines which nodes the VM can live-migrate to. */
-export const CPU_MODELS: { value: CpuModel; label: string }[] = [
-  { value: 'baseline', label: 'Baseline: common to all nodes' },
-  { value: 'host', label: 'Host passthrough' },
-]
 
 export function Machine({ vm }: { vm: Vm }) {
   const { preset, firmware, cpu_model, tpm } = vm.spec

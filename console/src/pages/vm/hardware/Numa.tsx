@@ -3,22 +3,15 @@ import type { NumaPolicy, Vm } from '../../../api/types'
 import { Checkbox } from '../../../components/form/Checkbox'
 import { SelectField } from '../../../components/form/Field'
 import { errorAt } from '../../../components/form/FormDialog'
-import { bytes, count } from '../../../components/format'
+import { shareText } from '../../../components/node/numa'
 import { DetailList } from '../../../components/Page'
+import { NUMA_POLICIES, PINNING_LABEL } from '../../../components/vm/options'
 import { Section, type FormProps } from './Section'
 
 interface CellsForm {
   numa: NumaPolicy
   pinned: boolean
 }
-
-export const NUMA_POLICIES: { value: NumaPolicy; label: string }[] = [
-  { value: 'preferred', label: 'Preferred: one cell if it fits' },
-  { value: 'strict', label: 'Strict: one cell only' },
-  { value: 'interleave', label: 'Interleave: all cells' },
-]
-
-export const PINNING_LABEL = 'Pin each vCPU to a physical CPU'
 
 export function Numa({ vm }: { vm: Vm }) {
   const { numa, pinned } = vm.spec
@@ -36,17 +29,6 @@ export function Numa({ vm }: { vm: Vm }) {
       />
     </Section>
   )
-}
-
-interface Share {
-  cpus: number
-  memory: number
-  pinned: string
-}
-
-/** `4 CPUs (2-5), 8 GiB`. */
-export function shareText({ cpus, memory, pinned }: Share): string {
-  return `${count(cpus, 'CPU')}${pinned ? ` (${pinned})` : ''}, ${bytes(memory)}`
 }
 
 function Fields({ form, set, problem }: FormProps<CellsForm>) {

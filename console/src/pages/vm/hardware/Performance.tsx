@@ -1,20 +1,14 @@
 // A VM's performance profile, and which of its options are in effect.
 import { Check, Minus } from 'lucide-react'
-import { useList } from '../../../api/queries'
 import type { Vm } from '../../../api/types'
 import { SelectField } from '../../../components/form/Field'
 import { errorAt } from '../../../components/form/FormDialog'
 import { DetailList } from '../../../components/Page'
+import { useProfileOptions } from '../../../components/vm/options'
 import { Section, type FormProps } from './Section'
 
 interface ProfileForm {
   profile: string
-}
-
-/** The names of all profiles as options. `current` is included even if it was deleted. */
-export function useProfileOptions(current: string) {
-  const names = (useList('profile', '').data?.items ?? []).map((profile) => profile.meta.name)
-  return (names.includes(current) ? names : [current, ...names]).map((name) => ({ value: name, label: name }))
 }
 
 export function Performance({ vm }: { vm: Vm }) {

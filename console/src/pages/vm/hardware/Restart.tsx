@@ -4,8 +4,8 @@ import { SelectField, TextField } from '../../../components/form/Field'
 import { errorAt } from '../../../components/form/FormDialog'
 import { validationError } from '../../../components/form/parse'
 import { DetailList } from '../../../components/Page'
-import { HA_OPTIONS, HA_PORTS_HINT, RESTART_POLICIES } from '../../launch/AdvancedOptions'
-import { supports } from '../driver'
+import { supports } from '../../../components/vm/driver'
+import { HA_OPTIONS, HA_PORTS_HINT, RESTART_POLICIES } from '../../../components/vm/options'
 import { Section, type FormProps } from './Section'
 
 interface RestartForm {

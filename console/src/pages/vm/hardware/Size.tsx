@@ -6,7 +6,7 @@ import { validationError } from '../../../components/form/parse'
 import { bytes, bytesFlag } from '../../../components/format'
 import { DetailList } from '../../../components/Page'
 import { readQuantity } from '../../../components/quantity'
-import { supports } from '../driver'
+import { supports } from '../../../components/vm/driver'
 import { Section, type FormProps } from './Section'
 
 interface SizeForm {

@@ -10,7 +10,7 @@ import { dateTime, span } from '../../../components/format'
 import { useNow } from '../../../components/hooks'
 import { ProblemBox } from '../../../components/Problem'
 import { verbsFor } from '../../../components/state'
-import { shortName, takenAt } from './names'
+import { shortName, takenAt } from '../../../components/vm/snapshots'
 
 interface Props {
   vm: Vm

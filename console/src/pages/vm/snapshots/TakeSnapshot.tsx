@@ -9,7 +9,7 @@ import { TextField } from '../../../components/form/Field'
 import { errorAt, FormDialog } from '../../../components/form/FormDialog'
 import { count } from '../../../components/format'
 import { notify, notifyError } from '../../../components/notices'
-import { proposeSnapshotName, shortName, snapshotsOf } from './names'
+import { proposeSnapshotName, shortName, snapshotsOf } from '../../../components/vm/snapshots'
 
 export function TakeSnapshot({ vms, onClose }: { vms: Vm[]; onClose: () => void }) {
   const [first] = vms

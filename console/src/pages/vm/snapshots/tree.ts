@@ -1,6 +1,6 @@
 // Arranges snapshots as a tree by parent.
 import type { Snapshot, Vm } from '../../../api/types'
-import { takenAt } from './names'
+import { takenAt } from '../../../components/vm/snapshots'
 
 export interface Branch {
   snapshot: Snapshot

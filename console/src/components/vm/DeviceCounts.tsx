@@ -1,6 +1,6 @@
 // The form fields for a VM's host devices: one count per device class.
 import { useList } from '../../api/queries'
-import { TextField } from '../../components/form/Field'
+import { TextField } from '../form/Field'
 
 /** The typed count by class name. */
 export type Counts = Record<string, string>

@@ -1,6 +1,6 @@
 // What names and definitions state about a disk. The content of a raw disk is its guest's, so it must not decide the format.
 import { Problem } from '../../api/client'
-import { bytes } from '../../components/format'
+import { bytes } from '../format'
 
 /** Hypervisors round the size of a disk to a cylinder or to a whole unit. */
 const ROUNDING_MAX = 8 << 20

@@ -1,6 +1,6 @@
 // Allocated, allocatable and physical CPUs and memory, as meters and as a table cell.
 import type { Node } from '../../api/types'
-import { Meter } from '../../components/Page'
+import { Meter } from '../Page'
 import { allocationOf, allocationText, FORMATS, type Resource } from './capacity'
 
 export function AllocationMeters({ nodes }: { nodes: Node[] }) {

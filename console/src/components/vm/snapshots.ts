@@ -1,5 +1,5 @@
 // Snapshot naming and lookup by VM.
-import type { Snapshot, Vm } from '../../../api/types'
+import type { Snapshot, Vm } from '../../api/types'
 
 /** In the API a snapshot is called `VM.SNAPSHOT`. */
 export function shortName(snapshot: Snapshot): string {

@@ -1,6 +1,6 @@
 // A node's allocatable capacity, computed the same way as in the scheduler.
 import type { Node } from '../../api/types'
-import { bytes, cpus } from '../../components/format'
+import { bytes, cpus } from '../format'
 
 export interface Capacity {
   /** In millicores. */

@@ -1,6 +1,6 @@
 // The disk bus field for attaching a volume.
 import type { DiskBus, Vm } from '../../api/types'
-import { SelectField } from '../../components/form/Field'
+import { SelectField } from '../form/Field'
 
 interface Props {
   vm: Vm | undefined

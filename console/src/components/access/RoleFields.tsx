@@ -1,8 +1,8 @@
 // The role and scope fields of a grant.
 import type { Problem } from '../../api/client'
 import { useList, useSystemRole } from '../../api/queries'
-import { SelectField } from '../../components/form/Field'
-import { errorAt } from '../../components/form/FormDialog'
+import { SelectField } from '../form/Field'
+import { errorAt } from '../form/FormDialog'
 
 interface Choice {
   role: string

@@ -1,6 +1,6 @@
 // Derives a task's log, related events and estimated remaining time.
 import type { ClusterEvent, Live, LogLine, MigrationStats, Task } from '../../api/types'
-import { bytes } from '../../components/format'
+import { bytes } from '../format'
 
 /** Keeps the input order. Matches the target by UID, because a name can be reused. */
 export function eventsDuring(task: Task, events: readonly ClusterEvent[]): ClusterEvent[] {

@@ -1,6 +1,6 @@
 // Maps an object reference to its console URL.
-import { readKind } from '../../api/kinds'
-import type { ObjectRef } from '../../api/types'
+import { readKind } from '../api/kinds'
+import type { ObjectRef } from '../api/types'
 
 /** `undefined` for kinds without a page. */
 export function refHref(ref: ObjectRef): string | undefined {

@@ -1,8 +1,8 @@
 // Events as lines, newest first.
-import type { ClusterEvent } from '../../api/types'
-import { dateTime, words } from '../../components/format'
-import { StateMark } from '../../components/StateMark'
-import { RefLink } from '../tasks/parts'
+import type { ClusterEvent } from '../api/types'
+import { dateTime, words } from './format'
+import { RefLink } from './RefLink'
+import { StateMark } from './StateMark'
 
 export function EventList({ events, brief }: { events: ClusterEvent[]; brief?: boolean }) {
   return (

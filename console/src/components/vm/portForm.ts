@@ -1,6 +1,6 @@
 // Converts between a NIC's port settings and the text of their form fields.
 import type { Nic } from '../../api/types'
-import { splitList } from '../../components/form/parse'
+import { splitList } from '../form/parse'
 
 export type PortForm = Record<'ip' | 'security_groups' | 'allowed_addresses' | 'bandwidth_mbps', string>
 

@@ -1,7 +1,7 @@
 // The file picker and progress bar for uploads.
 import { useId } from 'react'
 import type { UploadState } from '../../api/upload'
-import { bytes, percent } from '../../components/format'
+import { bytes, percent } from '../format'
 import { asOneFile } from './archive'
 
 interface Props {

@@ -1,6 +1,6 @@
 // The settings of a NIC on a managed or filtered network: address, security groups and limits.
 import type { Network, Nic } from '../../api/types'
-import { TextField } from '../../components/form/Field'
+import { TextField } from '../form/Field'
 import type { PortForm } from './portForm'
 
 export const isFiltered = (network: Network | undefined): boolean => network?.spec.kind === 'managed' || network?.spec.filter === true

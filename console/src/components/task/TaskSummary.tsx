@@ -1,13 +1,11 @@
 // Pieces that show a task, used by the drawer, the tasks page and the overview.
-import { Link } from '@tanstack/react-router'
 import { cancelTask } from '../../api/actions'
-import { called } from '../../api/kinds'
-import type { ObjectRef, Task } from '../../api/types'
-import { percent, span } from '../../components/format'
-import { useNow } from '../../components/hooks'
-import { notifyError } from '../../components/notices'
-import { StateMark } from '../../components/StateMark'
-import { refHref } from './href'
+import type { Task } from '../../api/types'
+import { percent, span } from '../format'
+import { useNow } from '../hooks'
+import { notifyError } from '../notices'
+import { RefLink } from '../RefLink'
+import { StateMark } from '../StateMark'
 import { timeLeft } from './progress'
 
 export function taskMark(task: Task) {
@@ -18,17 +16,6 @@ export function taskMark(task: Task) {
 export function took(task: Task, now: number): string {
   const end = task.status.outcome ? Date.parse(task.status.outcome.finished) : now
   return span(end - Date.parse(task.meta.created))
-}
-
-export function RefLink({ target }: { target: ObjectRef }) {
-  const href = refHref(target)
-  return href ? (
-    <Link to={href} className="link">
-      {called(target)}
-    </Link>
-  ) : (
-    <>{called(target)}</>
-  )
 }
 
 export function TaskTarget({ task }: { task: Task }) {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { ruleOf } from './rule'
+import { ruleOf } from './groupRule'
 
 test('a policy is described by its type and failure domain', () => {
   expect(ruleOf({ spec: { policy: 'anti_affinity', over: 'node', preferred: false } })).toBe('anti-affinity by node')

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { scopeLabel, parseScope } from './scope'
+import { parseScope, scopeLabel } from './scope'
 
 test('a scope round-trips between its form value and its label', () => {
   for (const text of ['project acme:web', 'organization acme']) {
