@@ -1,11 +1,9 @@
 // One function per API action. Each returns once the request is accepted; the resulting task appears in the drawer.
 import { cacheObject, cacheTask } from './cache'
 import { noteRenewal, request, send } from './client'
-import { listPath, objectPath } from './kinds'
-import type {
-  DeletePreview, DiskBus, DrainRequest, GrantSpec, GroupSpec, Image, ImageDraft, JoinTokenSpec, KindName, NewJoinToken, NewToken, Node, NodePatch, ObjectRef, Pool, Profile, Provider, Quota,
-  RecoveryCodes, SecondFactorChoice, SecondFactorOffer, SignIn, SignInLink, Snapshot, StopRequest, Task, Ticket, TicketRequest, User, UserSpec, Vm, VmDraft, VmPatch, Volume, VolumeDraft,
-} from './types'
+import { objectPath } from './kinds'
+import { createFromDraft, createObject, patchLatestSpec } from './objects'
+import type { DeletePreview, DiskBus, DrainRequest, GrantSpec, ImageDraft, JoinTokenSpec, KindName, NewJoinToken, NewToken, Node, ObjectRef, Quota, RecoveryCodes, SecondFactorChoice, SecondFactorOffer, SignIn, SignInLink, StopRequest, Task, Ticket, TicketRequest, User, Vm, VmDraft, Volume, VolumeDraft } from './types'
 
 export type VmVerb = 'start' | 'stop' | 'restart' | 'reset' | 'pause' | 'resume'
 
@@ -35,76 +33,37 @@ async function startTask(vm: Vm, verb: string, body: object): Promise<Task> {
   return task
 }
 
-function create<T>(kind: KindName, project: string, draft: object, key: string = crypto.randomUUID()): Promise<T> {
-  return request<T>('POST', listPath(kind, project), { body: draft, headers: { 'idempotency-key': key } })
-}
-
 /** `key` is the idempotency key: repeating it creates no second VM. */
-export const createVm = (project: string, draft: VmDraft, key: string) => create<Vm>('vm', project, draft, key)
+export const createVm = (project: string, draft: VmDraft, key: string) => createFromDraft('vm', project, draft, key)
 
 /** `name` is the snapshot's name without the VM prefix. */
 export const createSnapshot = (vm: Vm, name: string) =>
-  create<Snapshot>('snapshot', vm.meta.project ?? '', { meta: { name: `${vm.meta.name}.${name}` }, spec: { vm: vm.meta.name } })
+  createFromDraft('snapshot', vm.meta.project ?? '', { meta: { name: `${vm.meta.name}.${name}` }, spec: { vm: vm.meta.name } })
 
-export const createVolume = (project: string, draft: VolumeDraft) => create<Volume>('volume', project, draft)
+export const createVolume = (project: string, draft: VolumeDraft) => createFromDraft('volume', project, draft)
 
-export const createImage = (project: string, draft: ImageDraft) => create<Image>('image', project, draft)
-
-export const createGroup = (project: string, name: string, spec: GroupSpec) => create('group', project, { meta: { name }, spec })
-
-/** Without `path`, the pool is stored in each node's data directory. */
-export const createPool = (name: string, spec: object) => create('pool', '', { meta: { name }, spec })
-
-/** `spec` is a merge patch: `null` removes a field. */
-export async function patchPool(name: string, spec: object): Promise<void> {
-  cacheObject('pool', await request<Pool>('PATCH', objectPath('pool', '', name), { body: { spec } }))
-}
+export const createImage = (project: string, draft: ImageDraft) => createFromDraft('image', project, draft)
 
 export async function moveVolume({ meta }: Volume, body: { pool: string; bandwidth?: number; reset_change_tracking: boolean }): Promise<void> {
   cacheTask(await request<Task>('POST', `${objectPath('volume', meta.project ?? '', meta.name)}/move`, { body }))
 }
 
-export const createProfile = (name: string, spec: Profile['spec']) => create('profile', '', { meta: { name }, spec })
-
-export async function patchProfile({ meta }: Profile, spec: Profile['spec']): Promise<void> {
-  const headers = { 'if-match': `"${meta.revision}"` }
-  cacheObject('profile', await request<Profile>('PATCH', objectPath('profile', '', meta.name), { body: { spec }, headers }))
-}
-
-export const createProject = (name: string, description: string) =>
-  create('project', '', { meta: { name }, spec: { description } })
-
 /** `role` limits the token's permissions. */
 export const createToken = (name: string, description: string, expires?: string, role?: string) =>
-  create<NewToken>('token', '', { meta: { name }, spec: { purpose: 'api', description, expires, role } })
-
-export const createOrganization = (name: string, description: string) => create('organization', '', { meta: { name }, spec: { description } })
+  createFromDraft<'token', NewToken>('token', '', { meta: { name }, spec: { purpose: 'api', description, expires, role } })
 
 /** Sets the given limits and keeps the others. `known` means that the quota already exists. */
 export async function setQuota(holder: string, spec: Quota['spec'], known: boolean): Promise<void> {
-  if (known) cacheObject('quota', await request<Quota>('PATCH', objectPath('quota', '', holder), { body: { spec } }))
-  else await create('quota', '', { meta: { name: holder }, spec })
+  if (known) await patchLatestSpec('quota', '', holder, spec)
+  else await createObject('quota', '', holder, spec)
 }
-
-export const createRole = (name: string, description: string, permissions: string[]) =>
-  create('role', '', { meta: { name }, spec: { description, permissions } })
 
 /** Grants a role to a user. */
-export const createGrant = (spec: GrantSpec) => create('grant', '', { meta: {}, spec })
-
-export const createProvider = (name: string, spec: object) => create('provider', '', { meta: { name }, spec })
-
-/** As [`patchVm`], for a provider. */
-export async function patchProvider({ meta }: Provider, spec: object): Promise<void> {
-  const headers = { 'if-match': `"${meta.revision}"` }
-  cacheObject('provider', await request<Provider>('PATCH', objectPath('provider', '', meta.name), { body: { spec }, headers }))
-}
-
-export const createUser = (name: string, spec: UserSpec) => create<User>('user', '', { meta: { name }, spec })
+export const createGrant = (spec: GrantSpec) => createFromDraft('grant', '', { meta: {}, spec })
 
 /** A disabled user cannot sign in. */
 export async function disableUser(user: User, disabled: boolean): Promise<void> {
-  cacheObject('user', await request<User>('PATCH', objectPath('user', '', user.meta.name), { body: { spec: { disabled } } }))
+  await patchLatestSpec('user', '', user.meta.name, { disabled })
 }
 
 /** Returns a link to set a new password. Revokes the current password and all sessions. */
@@ -122,10 +81,6 @@ export function createJoinToken(spec: JoinTokenSpec): Promise<NewJoinToken> {
   return request<NewJoinToken>('POST', '/v1/join-tokens', { body: { meta: { name }, spec } })
 }
 
-/** The resize is asynchronous and shows in the volume's state. `null` removes a limit. */
-export const patchVolume = (volume: Volume, spec: { size?: number; limits: { iops: number | null; bandwidth: number | null } }) =>
-  request<Volume>('PATCH', objectPath('volume', volume.meta.project ?? '', volume.meta.name), { body: { spec } })
-
 /** Hot-plugs the volume if the VM is running. Without `bus`, the VM's preset selects it. */
 export async function attach(project: string, vm: string, volume: string, bus?: DiskBus): Promise<void> {
   cacheTask(await request<Task>('POST', `${objectPath('vm', project, vm)}/attach`, { body: { volume, bus } }))
@@ -133,22 +88,6 @@ export async function attach(project: string, vm: string, volume: string, bus?: 
 
 export async function detach(project: string, vm: string, volume: string): Promise<void> {
   cacheTask(await request<Task>('POST', `${objectPath('vm', project, vm)}/detach`, { body: { volume } }))
-}
-
-/** Patches the VM, or fails with `precondition_failed` if it changed since `vm` was read. */
-export function patchVm(vm: Vm, patch: VmPatch): Promise<Vm> {
-  return request<Vm>('PATCH', objectPath('vm', vm.meta.project ?? '', vm.meta.name), {
-    body: patch,
-    headers: { 'if-match': `"${vm.meta.revision}"` },
-  })
-}
-
-/** As [`patchVm`], for a node. */
-export function patchNode(node: Node, patch: NodePatch): Promise<Node> {
-  return request<Node>('PATCH', objectPath('node', '', node.meta.name), {
-    body: patch,
-    headers: { 'if-match': `"${node.meta.revision}"` },
-  })
 }
 
 /** Stops all guests until the host reboots or `startGuests` is called. */

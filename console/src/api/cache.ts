@@ -4,6 +4,7 @@ import { QueryClient } from '@tanstack/react-query'
 import { applyEvent, applyLive, applyToList, ChangeLog, withLive, type Change, type Listing } from './changes'
 import { Problem, request } from './client'
 import { listPath, objectPath, scopeOf } from './kinds'
+import { projectOf } from './refs'
 import type { AnyObject, ClusterEvent, KindName, Kinds, Page, Session, Task, Unreadable } from './types'
 
 /** Retries by HTTP status. The delay doubles from 1 s; an exhausted rate limit refills in 10 s. */
@@ -131,6 +132,12 @@ export function cacheObject(kind: KindName, object: AnyObject): void {
   const scope = scopeOf(kind, object.meta.project)
   const known = queryClient.getQueryData<AnyObject>(['object', kind, scope, object.meta.name])
   if (!known || known.meta.revision < object.meta.revision) applyChanges([{ type: 'object', kind, scope, object }])
+}
+
+/** Caches a new object, unless the stream has already delivered it, possibly with a newer status. */
+export function cacheCreated(kind: KindName, object: AnyObject): void {
+  const list = queryClient.getQueryData<Listing<AnyObject>>(keys.list(kind, projectOf(object)))
+  if (!list?.items.some((known) => known.meta.uid === object.meta.uid)) cacheObject(kind, object)
 }
 
 /** Caches a task from an API response before the stream delivers it. */

@@ -1,7 +1,7 @@
 // The form for a new project.
 import { useNavigate } from '@tanstack/react-router'
 import { useState } from 'react'
-import { createProject } from '../../api/actions'
+import { createObject } from '../../api/objects'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 
@@ -10,7 +10,7 @@ export function CreateProject({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState('')
   const [description, setDescription] = useState('')
   const submit = async () => {
-    await createProject(name, description)
+    await createObject('project', '', name, { description })
     await navigate({ to: '/p/$project', params: { project: name } })
   }
   return (

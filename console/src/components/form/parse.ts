@@ -7,15 +7,19 @@ export function validationError(field: string, message: string, hint?: string): 
   return new Problem({ status: 0, code: 'invalid', message, field, hint })
 }
 
+/** Takes the result of a parser that returns a message for invalid text. */
+export function requireParsed<T>(field: string, result: T | string): T {
+  if (typeof result === 'string') throw validationError(field, result)
+  return result
+}
+
 /** Splits a list that is separated by spaces or commas. */
 export const splitList = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean)
 
 /** Reads a size in bytes or a duration in seconds. Returns `undefined` for an empty field. */
 export function quantityField(field: string, text: string, measure: Measure): number | undefined {
   if (!text.trim()) return undefined
-  const value = readQuantity(text, measure)
-  if (typeof value === 'string') throw validationError(field, value)
-  return value
+  return requireParsed(field, readQuantity(text, measure))
 }
 
 /** Returns `undefined` for an empty field. */
@@ -24,6 +28,25 @@ export function numberField(field: string, text: string): number | undefined {
   const value = Number(text.trim().replace(/%$/, ''))
   if (!Number.isFinite(value)) throw validationError(field, `"${text}" is not a number`)
   return value
+}
+
+export function requiredNumberField(field: string, text: string): number {
+  const value = numberField(field, text)
+  if (value === undefined) throw validationError(field, 'enter a number')
+  return value
+}
+
+/** Reads a duration in seconds. */
+export function requiredDurationField(field: string, text: string): number {
+  const value = quantityField(field, text, 'duration')
+  if (value === undefined) throw validationError(field, 'enter a duration, such as 0s or 5m')
+  return value
+}
+
+/** Returns `undefined` for an empty field. */
+export function wholeNumberField(field: string, text: string): number | undefined {
+  if (!/^\d*$/.test(text.trim())) throw validationError(field, `"${text}" is not a whole number`)
+  return numberField(field, text)
 }
 
 /** Parses `a=b, c=d`. */

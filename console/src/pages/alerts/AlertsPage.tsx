@@ -5,6 +5,7 @@ import { BellOff } from 'lucide-react'
 import { useState } from 'react'
 import { fetchList, keys } from '../../api/cache'
 import type { Listing } from '../../api/changes'
+import { projectOf } from '../../api/refs'
 import type { Alert } from '../../api/types'
 import { useProject } from '../../app/project'
 import { alertState, withoutCopies } from '../../components/alertState'
@@ -68,7 +69,7 @@ function SilenceButton({ alert }: { alert: Alert }) {
       <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={label} title="Silence" onClick={() => setOpen(true)}>
         <BellOff size={14} aria-hidden="true" />
       </button>
-      {open && <SilenceForm project={alert.meta.project ?? 'default'} alert={alert} onClose={() => setOpen(false)} />}
+      {open && <SilenceForm project={projectOf(alert)} alert={alert} onClose={() => setOpen(false)} />}
     </>
   )
 }

@@ -1,15 +1,18 @@
 // The form that creates or changes an alert route.
-import { createObject, patchSpec } from '../../api/monitoring'
+import { replaceEntries, resetUndefined } from '../../api/mergePatch'
+import { createObject, patchSpec } from '../../api/objects'
+import type { Schemas } from '../../api/requestTypes'
 import type { AlertRoute } from '../../api/types'
 import { shellQuote } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
+import type { Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
-import { splitList } from '../../components/form/parse'
+import { requiredDurationField, splitList } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
-import { formatLabels, labelPatch, parseLabels, SEVERITIES } from './alerts'
+import { formatLabels, parseLabels, SEVERITIES } from './alerts'
 
-const RECEIVERS = [
+const RECEIVERS: (Choice<Schemas['AlertReceiver']> & { example: string })[] = [
   { value: 'webhook', label: 'Webhook', example: 'https://example.org/hook' },
   { value: 'slack', label: 'Slack or compatible', example: 'https://hooks.slack.com/services/…' },
   { value: 'email', label: 'E-mail', example: 'smtp://mail.example.org:587' },
@@ -25,14 +28,16 @@ export function RouteForm({ project, route, onClose }: { project: string; route?
   })
   const isMail = form.receiver === 'email'
   const save = () => {
-    // A patch removes a field with null; a draft leaves it out.
-    const none = route ? null : undefined
-    const { name, ...fields } = form
+    const { name, url, password, ...fields } = form
     const spec = {
-      ...fields, url: form.url || undefined, password: form.password || undefined, username: form.username || none, group_by: splitList(form.group_by),
-      to: isMail ? splitList(form.to) : none, from: isMail ? form.from : none, matchers: route ? labelPatch(old?.matchers, form.matchers) : parseLabels(form.matchers),
+      ...fields, username: form.username || undefined, group_by: splitList(form.group_by), matchers: parseLabels(form.matchers),
+      to: isMail ? splitList(form.to) : undefined, from: isMail ? form.from : undefined,
+      group_wait: requiredDurationField('spec.group_wait', form.group_wait), repeat_interval: requiredDurationField('spec.repeat_interval', form.repeat_interval),
     }
-    return route ? patchSpec('alert-route', route, spec) : createObject('alert-route', project, name, spec)
+    if (!route) return createObject('alert-route', project, name, { ...spec, url, password: password || undefined })
+    // An empty field keeps the stored secret.
+    const secrets = { url: url || undefined, password: password || undefined }
+    return patchSpec('alert-route', route, { ...resetUndefined(spec), ...secrets, matchers: replaceEntries(route.spec.matchers, spec.matchers) })
   }
   const receiver = isMail ? `--smtp URL --to ${shellQuote(splitList(form.to).join(','))} --from ${shellQuote(form.from)}` : `--${form.receiver} URL`
   return (

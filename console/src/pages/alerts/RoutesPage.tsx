@@ -3,7 +3,7 @@ import { Pencil, Send } from 'lucide-react'
 import { useState } from 'react'
 import { testRoute } from '../../api/monitoring'
 import { useList } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { AlertRoute } from '../../api/types'
 import { useProject } from '../../app/project'
 import { nameColumn } from '../../components/cells'
@@ -66,7 +66,7 @@ function Actions({ route }: { route: AlertRoute }) {
       {button('Test', Send, () => void testRoute(route).catch((error: unknown) => notifyError('Cannot test the route', error)))}
       {button('Change', Pencil, () => setOpen(true))}
       <RowDelete target={refOf('alert-route', route)} />
-      {open && <RouteForm project={route.meta.project ?? 'default'} route={route} onClose={() => setOpen(false)} />}
+      {open && <RouteForm project={projectOf(route)} route={route} onClose={() => setOpen(false)} />}
     </span>
   )
 }

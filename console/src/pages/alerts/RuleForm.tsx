@@ -1,13 +1,15 @@
 // The form that creates or changes an alert rule.
-import { createObject, patchSpec } from '../../api/monitoring'
+import { replaceEntries } from '../../api/mergePatch'
+import { createObject, patchSpec } from '../../api/objects'
 import type { AlertRule } from '../../api/types'
 import { shellQuote } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
 import { SelectField, TextArea, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
+import { requiredDurationField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
-import { formatLabels, labelPatch, parseLabels, SEVERITIES } from './alerts'
+import { formatLabels, parseLabels, SEVERITIES } from './alerts'
 
 interface Props {
   project: string
@@ -22,10 +24,15 @@ export function RuleForm({ project, rule, expr = '', onClose }: Props) {
     name: rule?.meta.name ?? '', expr: rule?.spec.expr ?? expr, for: rule ? `${rule.spec.for ?? 0}s` : '5m', severity: rule?.spec.severity ?? 'warning',
     keep_firing_for: `${rule?.spec.keep_firing_for ?? 0}s`, summary: rule?.spec.summary ?? '', labels: formatLabels(rule?.spec.labels), disabled: rule?.spec.disabled ?? false,
   })
-  const { name, labels, ...spec } = form
+  const { name, ...fields } = form
   const hasQuery = rule?.spec.expr !== ''
-  const save = () =>
-    rule ? patchSpec('alert-rule', rule, { ...spec, labels: labelPatch(rule.spec.labels, labels) }) : createObject('alert-rule', project, name, { ...spec, labels: parseLabels(labels) })
+  const save = () => {
+    const spec = {
+      ...fields, labels: parseLabels(form.labels),
+      for: requiredDurationField('spec.for', form.for), keep_firing_for: requiredDurationField('spec.keep_firing_for', form.keep_firing_for),
+    }
+    return rule ? patchSpec('alert-rule', rule, { ...spec, labels: replaceEntries(rule.spec.labels, spec.labels) }) : createObject('alert-rule', project, name, spec)
+  }
   const flags = `${hasQuery ? ` --expr ${shellQuote(form.expr)}` : ''} --for ${shellQuote(form.for)} --severity ${form.severity}`
   return (
     <FormDialog title={rule ? `Change rule ${name}` : 'Create an alert rule'} submit={rule ? 'Save' : 'Create'} onSubmit={save} onClose={onClose} disabled={!name}>

@@ -2,7 +2,7 @@
 import { Pencil } from 'lucide-react'
 import { useState } from 'react'
 import { useList } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { AlertRule } from '../../api/types'
 import { useProject } from '../../app/project'
 import { Dash, nameColumn } from '../../components/cells'
@@ -57,7 +57,7 @@ function Actions({ rule }: { rule: AlertRule }) {
       <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={label} title={label} onClick={() => setOpen(true)}>
         <Pencil size={14} aria-hidden="true" />
       </button>
-      {open && <RuleForm project={rule.meta.project ?? 'default'} rule={rule} onClose={() => setOpen(false)} />}
+      {open && <RuleForm project={projectOf(rule)} rule={rule} onClose={() => setOpen(false)} />}
     </span>
   )
 }

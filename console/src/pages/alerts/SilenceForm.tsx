@@ -1,5 +1,5 @@
 // The form for a new silence.
-import { createObject } from '../../api/monitoring'
+import { createObject } from '../../api/objects'
 import type { Alert } from '../../api/types'
 import { shellQuote } from '../../components/command'
 import { CommandLine } from '../../components/Copy'

@@ -1,9 +1,12 @@
 // Helpers for alerts and their labels.
+import { projectOf } from '../../api/refs'
+import type { Schemas } from '../../api/requestTypes'
 import type { Alert } from '../../api/types'
+import type { Choice } from '../../components/form/choices'
 
 export type LabelMap = Record<string, string>
 
-export const SEVERITIES = [{ value: 'info', label: 'Info' }, { value: 'warning', label: 'Warning' }, { value: 'critical', label: 'Critical' }]
+export const SEVERITIES: Choice<Schemas['AlertSeverity']>[] = [{ value: 'info', label: 'Info' }, { value: 'warning', label: 'Warning' }, { value: 'critical', label: 'Critical' }]
 
 export function formatLabels(labels: LabelMap | undefined): string {
   return Object.entries(labels ?? {}).map(([name, value]) => `${name}=${value}`).join(', ')
@@ -18,14 +21,9 @@ export function parseLabels(text: string): LabelMap {
   }))
 }
 
-/** The merge patch that turns the labels `old` into those of `text`. */
-export function labelPatch(old: LabelMap | undefined, text: string): Record<string, string | null> {
-  return { ...Object.fromEntries(Object.keys(old ?? {}).map((name) => [name, null])), ...parseLabels(text) }
-}
-
 /** The dashboard that shows an alert's subject, if there is one. */
 export function dashboardOf(alert: Alert): string | undefined {
-  const { project = alert.meta.project ?? 'default', vm, node, pool }: Partial<LabelMap> = alert.spec.labels
+  const { project = projectOf(alert), vm, node, pool }: Partial<LabelMap> = alert.spec.labels
   const base = `/p/${project}/dashboards`
   if (vm) return `${base}/vm?vm=${encodeURIComponent(vm)}`
   if (alert.spec.scope !== 'cluster') return undefined

@@ -1,19 +1,21 @@
 // The form that creates or edits a scaling group.
 import { useState } from 'react'
 import type { Problem } from '../../api/client'
+import { resetUndefined } from '../../api/mergePatch'
+import { createObject } from '../../api/objects'
+import type { Schemas } from '../../api/requestTypes'
 import type { ScalingGroup } from '../../api/types'
 import { PageLink } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
-import { choices, useNames } from '../../components/form/choices'
+import { choices, useNames, type Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm, type Form } from '../../components/form/useForm'
-import { createObject } from '../backups/requests'
 import { groupCommand, groupForm, groupSpec, type GroupForm } from './forms'
 import { patchUnlessEdited } from './requests'
 import { Rules } from './Rules'
 
-export const PREDICTIVE = [{ value: 'off', label: 'Off' }, { value: 'forecast_only', label: 'Only show it' }, { value: 'on', label: 'Scale ahead of the load' }]
+export const PREDICTIVE: Choice<Schemas['PredictiveMode']>[] = [{ value: 'off', label: 'Off' }, { value: 'forecast_only', label: 'Only show it' }, { value: 'on', label: 'Scale ahead of the load' }]
 
 export function GroupDialog({ project, group, onClose }: { project: string; group?: ScalingGroup; onClose: () => void }) {
   const [old] = useState(group)
@@ -22,7 +24,7 @@ export function GroupDialog({ project, group, onClose }: { project: string; grou
   const form = useForm(groupForm(old))
   const { bind } = form
   const values = { ...form.values, template: form.values.template || (templates[0] ?? '') }
-  const submit = () => (old ? patchUnlessEdited('scaling-group', old, groupSpec(values, true)) : createObject('scaling-group', project, values.name, groupSpec(values, false)))
+  const submit = () => (old ? patchUnlessEdited('scaling-group', old, resetUndefined(groupSpec(values))) : createObject('scaling-group', project, values.name, groupSpec(values)))
   return (
     <FormDialog title={old ? `Edit scaling group ${values.name}` : 'Create a scaling group'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!values.name || !values.template}>
       {(problem) => templates.length === 0 ? <p>Members start from a template. <PageLink to={`/p/${project}/templates`}>Create one first</PageLink>.</p> : (

@@ -1,6 +1,6 @@
 // The list of scaling groups.
 import { useList } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { ScalingGroup } from '../../api/types'
 import { useProject } from '../../app/project'
 import { Dash, PageLink } from '../../components/cells'
@@ -11,7 +11,6 @@ import { RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { projectOf } from '../backups/requests'
 import { policyTexts } from './forms'
 import { GroupDialog } from './GroupDialog'
 

@@ -1,15 +1,15 @@
 // Replays a group's policy on its past load or on a file.
 import { useState } from 'react'
+import { projectOf } from '../../api/refs'
 import type { ScalingGroup, ScalingSimulation } from '../../api/types'
 import type { Point } from '../../components/chart/data'
 import { TimeChart } from '../../components/chart/TimeChart'
 import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
-import { numberField, quantityField } from '../../components/form/parse'
+import { quantityField, requiredNumberField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
 import { interval } from '../../components/format'
 import { Rows } from '../../components/table/Rows'
-import { projectOf } from '../backups/requests'
 import { readValues } from './forms'
 import { PREDICTIVE } from './GroupDialog'
 import { pastLoad, simulate } from './requests'
@@ -18,14 +18,14 @@ export function SimulationDialog({ group, onClose }: { group: ScalingGroup; onCl
   const { policy } = group.spec
   const [file, setFile] = useState<File>()
   const [result, setResult] = useState<ScalingSimulation>()
-  const { values, bind } = useForm<Record<'target' | 'predictive' | 'startup' | 'step', string>>({
+  const { values, bind } = useForm({
     target: String(policy.targets[0]?.value ?? ''), predictive: policy.predictive, startup: interval(group.status.fleet.startup) || '5m', step: '1m',
   })
   const submit = async () => {
     setResult(undefined)
     const step = quantityField('step', values.step, 'duration') ?? 60
     const series = file ? { values: readValues(await file.text()), step } : await pastLoad(group, step)
-    const targets = policy.targets.slice(0, 1).map((target) => ({ ...target, value: numberField('policy.targets', values.target) }))
+    const targets = policy.targets.slice(0, 1).map((target) => ({ ...target, value: requiredNumberField('policy.targets', values.target) }))
     const steps = policy.steps.filter(({ metric }) => metric === (targets[0] ?? policy.steps[0])?.metric)
     const startup = quantityField('startup', values.startup, 'duration')
     setResult(await simulate(projectOf(group), { ...series, startup, policy: { ...policy, targets, steps, predictive: values.predictive } }))

@@ -1,7 +1,8 @@
 // The list of templates, and the form that creates a template or its next version.
 import { useState } from 'react'
+import { createObject } from '../../api/objects'
 import { useList } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { Template } from '../../api/types'
 import { useProject } from '../../app/project'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
@@ -22,7 +23,6 @@ import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { Rows } from '../../components/table/Rows'
-import { createObject, projectOf } from '../backups/requests'
 import { patchUnlessEdited } from './requests'
 
 const COLUMNS: Column<Template>[] = [

@@ -1,7 +1,8 @@
 // Converts between the form of a scaling group, its spec, and the equivalent CLI line.
+import type { Schemas, Spec } from '../../api/requestTypes'
 import type { ScalingGroup } from '../../api/types'
 import { commandLine } from '../../components/command'
-import { numberField, quantityField, splitList } from '../../components/form/parse'
+import { numberField, quantityField, requiredNumberField, splitList } from '../../components/form/parse'
 import { bytesFlag, durationFlag, interval } from '../../components/format'
 
 export type Policy = ScalingGroup['spec']['policy']
@@ -28,42 +29,40 @@ function ruleRows(policy?: Policy): { targets: TargetRow[]; steps: StepRow[]; sc
 export function groupForm(group?: ScalingGroup) {
   const spec = group?.spec
   const policy = spec?.policy
-  const text = (value: string | null | undefined, initial = ''): string => value ?? initial
+  const text = (value: string | null | undefined): string => value ?? ''
   return {
     name: text(group?.meta.name), template: text(spec?.template), version: shown(spec?.template_version), balancer: text(spec?.load_balancer), backend: text(spec?.backend),
     min: shown(policy?.min ?? 1), max: shown(policy?.max ?? 4), size: shown(policy?.size), warm: shown(spec?.warm), ...ruleRows(policy),
-    predictive: text(policy?.predictive, 'off'), season: interval(policy?.season),
+    predictive: policy?.predictive ?? 'off', season: interval(policy?.season),
     interval: durationFlag(policy?.interval), window: durationFlag(policy?.window), stabilization: durationFlag(policy?.stabilization),
     outCooldown: durationFlag(policy?.scale_out_cooldown), inCooldown: durationFlag(policy?.scale_in_cooldown),
     maxCpus: shown(policy?.vertical?.max_cpus), maxMemory: policy?.vertical?.max_memory ? bytesFlag(policy.vertical.max_memory) : '', utilization: shown(policy?.vertical?.utilization),
-    spread: text(spec?.spread, 'node'), check: text(spec?.health.check, 'auto'),
+    spread: spec?.spread ?? 'node', check: spec?.health.check ?? 'auto',
     warmUp: durationFlag(spec?.health.warm_up), startupTimeout: durationFlag(spec?.health.startup_timeout), unhealthyTimeout: durationFlag(spec?.health.timeout),
     batch: shown(spec?.rollout.batch), pause: durationFlag(spec?.rollout.pause), maxFailures: shown(spec?.rollout.max_failures),
   }
 }
 
-/** The spec of a new group, or a merge patch that also resets what the form has cleared. */
-export function groupSpec(form: GroupForm, isPatch: boolean): object {
-  const absent = isPatch ? null : undefined
-  const number = (field: string, text: string) => numberField(`spec.${field}`, text) ?? absent
-  const time = (field: string, text: string) => (/^0s?$/.test(text.trim()) ? 0 : (quantityField(`spec.${field}`, text, 'duration') ?? absent))
-  const signal = ({ metric, query }: { metric: string; query: string }) => ({ metric, query: isQuery(metric) ? query : undefined })
+export function groupSpec(form: GroupForm): Spec<'scaling-group'> {
+  const number = (field: string, text: string) => numberField(`spec.${field}`, text)
+  const time = (field: string, text: string) => (/^0s?$/.test(text.trim()) ? 0 : quantityField(`spec.${field}`, text, 'duration'))
+  const signal = ({ metric, query }: { metric: string; query: string }) => ({ metric: metric as Schemas['ScalingMetric'], query: isQuery(metric) ? query : undefined })
   const inStep = (text: string) => numberField('spec.policy.steps', text)
   const vertical = {
     max_cpus: number('policy.vertical.max_cpus', form.maxCpus), utilization: number('policy.vertical.utilization', form.utilization),
-    max_memory: quantityField('spec.policy.vertical.max_memory', form.maxMemory, 'memory') ?? absent,
+    max_memory: quantityField('spec.policy.vertical.max_memory', form.maxMemory, 'memory'),
   }
   return {
     template: form.template, template_version: number('template_version', form.version), warm: number('warm', form.warm),
-    load_balancer: form.balancer || absent, backend: (form.balancer && form.backend) || absent, spread: form.spread,
+    load_balancer: form.balancer || undefined, backend: (form.balancer && form.backend) || undefined, spread: form.spread,
     policy: {
-      min: number('policy.min', form.min), max: number('policy.max', form.max), size: number('policy.size', form.size),
-      targets: form.targets.map((row) => ({ ...signal(row), value: numberField('spec.policy.targets', row.value) })),
-      steps: form.steps.map((row) => ({ ...signal(row), above: inStep(row.above), below: inStep(row.below), change: inStep(row.change) })),
+      min: number('policy.min', form.min), max: requiredNumberField('spec.policy.max', form.max), size: number('policy.size', form.size),
+      targets: form.targets.map((row) => ({ ...signal(row), value: requiredNumberField('spec.policy.targets', row.value) })),
+      steps: form.steps.map((row) => ({ ...signal(row), above: inStep(row.above), below: inStep(row.below), change: requiredNumberField('spec.policy.steps', row.change) })),
       schedules: form.schedules.map(({ days, from, until, zone, min }) => ({
-        days: splitList(days.toLowerCase()), from, until, time_zone: zone.trim() || undefined, min: numberField('spec.policy.schedules', min),
+        days: splitList(days.toLowerCase()) as Schemas['ScalingDay'][], from, until, time_zone: zone.trim() || undefined, min: requiredNumberField('spec.policy.schedules', min),
       })),
-      predictive: form.predictive, season: time('policy.season', form.season), vertical: form.maxCpus || form.maxMemory ? vertical : absent,
+      predictive: form.predictive, season: time('policy.season', form.season), vertical: form.maxCpus || form.maxMemory ? vertical : undefined,
       interval: time('policy.interval', form.interval), window: time('policy.window', form.window), stabilization: time('policy.stabilization', form.stabilization),
       scale_out_cooldown: time('policy.scale_out_cooldown', form.outCooldown), scale_in_cooldown: time('policy.scale_in_cooldown', form.inCooldown),
     },

@@ -1,15 +1,16 @@
 // The API requests of the auto-scaling pages.
 import { fetchObject } from '../../api/cache'
 import { request } from '../../api/client'
-import type { components } from '../../api/schema'
+import { patchSpec } from '../../api/objects'
+import { projectOf } from '../../api/refs'
+import type { KnownFields, Schemas, SpecPatch } from '../../api/requestTypes'
 import type { AnyObject, ScalingGroup, ScalingSimulation } from '../../api/types'
 import { onSteps } from '../../components/chart/data'
-import { patchSpec, projectOf } from '../backups/requests'
 
 /** Fails if another client has changed the spec since `old` was read. A change of the status does not matter. */
-export async function patchUnlessEdited(kind: 'scaling-group' | 'template', old: AnyObject, spec: object): Promise<void> {
+export async function patchUnlessEdited<K extends 'scaling-group' | 'template', Value extends SpecPatch<K>>(kind: K, old: AnyObject, spec: Value & KnownFields<Value, SpecPatch<K>>): Promise<void> {
   const current = await fetchObject(kind, projectOf(old), old.meta.name)
-  await patchSpec(kind, current.meta.generation === old.meta.generation ? current : old, spec)
+  await patchSpec<K, Value>(kind, current.meta.generation === old.meta.generation ? current : old, spec)
 }
 
 export interface LoadSeries {
@@ -26,11 +27,11 @@ export async function pastLoad(group: ScalingGroup, step: number): Promise<LoadS
   const age = Math.min(end - Math.floor(Date.parse(group.meta.created) / 1000), 7 * 86_400)
   const start = end - Math.min(Math.floor(age / step), 10_000) * step
   const parameters = new URLSearchParams({ query, start: String(start), end: String(end), step: String(step), project: projectOf(group) })
-  const { series } = await request<components['schemas']['MetricQueryResult']>('GET', `/v1/metrics/query?${parameters}`)
+  const { series } = await request<Schemas['MetricQueryResult']>('GET', `/v1/metrics/query?${parameters}`)
   const values = onSteps(series[0]?.points ?? [], { start, end, step }).map(([, value]) => value)
   return { values, step, start: new Date(start * 1000).toISOString() }
 }
 
-export function simulate(project: string, body: LoadSeries & { policy: object; startup?: number }): Promise<ScalingSimulation> {
+export function simulate(project: string, body: Schemas['ScalingSimulationRequest']): Promise<ScalingSimulation> {
   return request<ScalingSimulation>('POST', `/v1/projects/${encodeURIComponent(project)}/scaling-simulations`, { body })
 }

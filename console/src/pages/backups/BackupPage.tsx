@@ -1,7 +1,8 @@
 // One backup: its content, its verification and its boot test.
 import { useNavigate, useParams } from '@tanstack/react-router'
+import { createObject, startVerb } from '../../api/objects'
 import { useList, useObject } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { Backup } from '../../api/types'
 import { Ago, Dash, PageLink } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
@@ -15,7 +16,7 @@ import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
 import { POLICY_LABEL, RestoreButton } from './BackupsPage'
 import { listText } from './forms'
-import { createObject, projectOf, startJob, startVerb, timestamped } from './requests'
+import { startJob, timestamped } from './requests'
 
 export function BackupPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })
@@ -48,7 +49,7 @@ function Actions({ backup }: { backup: Backup }) {
       <RestoreButton backup={backup} className="btn btn-primary" />
       <button type="button" className="btn" disabled={!backup.status.data} onClick={verify}>Verify</button>
       <button type="button" className="btn" disabled={!backup.status.data} onClick={bootTest}>Run a boot test</button>
-      <button type="button" className="btn" disabled={!backup.status.data} onClick={() => announce(`${pin}ning ${name}`, startVerb('backup', backup, pin))}>
+      <button type="button" className="btn" disabled={!backup.status.data} onClick={() => announce(`${pin}ning ${name}`, startVerb('backup', backup, pin, {}))}>
         {backup.spec.pinned ? 'Unpin' : 'Pin'}
       </button>
       <DialogButton label="Delete" className="btn btn-danger">

@@ -1,6 +1,6 @@
 // The list of backups, and a VM's own backups.
 import { useList } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { Backup, Vm } from '../../api/types'
 import { useProject } from '../../app/project'
 import { Dash, PageLink } from '../../components/cells'
@@ -14,7 +14,6 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { Rows } from '../../components/table/Rows'
 import { CreateBackup } from './CreateBackup'
-import { projectOf } from './requests'
 import { RestoreBackup } from './RestoreBackup'
 import { takenAt, Timeline } from './Timeline'
 

@@ -1,4 +1,5 @@
 // The form for a new backup.
+import { createObject } from '../../api/objects'
 import { PageLink } from '../../components/cells'
 import { commandLine, repeated } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
@@ -8,7 +9,7 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { quantityField, splitList } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
-import { createObject, timestamped } from './requests'
+import { timestamped } from './requests'
 
 export function NoRepository({ project }: { project: string }) {
   return <p>There is no backup repository. An administrator must <PageLink to={`/p/${project}/repositories`}>create one</PageLink> first.</p>

@@ -1,7 +1,9 @@
 // One DR plan: its RPO and RTO, its recovery points, and its tests and failovers.
 import { useParams } from '@tanstack/react-router'
 import type { ReactNode } from 'react'
+import { startVerb } from '../../api/objects'
 import { useObject } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { DrPlan } from '../../api/types'
 import { Ago, Dash, PageLink } from '../../components/cells'
 import { commandLine } from '../../components/command'
@@ -17,7 +19,6 @@ import { Reason } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
 import { PlanDialog, Rpo } from './DrPlansPage'
-import { projectOf, startVerb } from './requests'
 
 type Run = NonNullable<DrPlan['status']['run']>
 

@@ -1,7 +1,9 @@
 // The list of DR plans, and the form that creates or edits one.
 import { useState } from 'react'
+import { resetUndefined } from '../../api/mergePatch'
+import { createObject, patchSpec } from '../../api/objects'
 import { useList } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { DrPlan } from '../../api/types'
 import { useProject } from '../../app/project'
 import { Ago, Dash, PageLink } from '../../components/cells'
@@ -21,7 +23,6 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { NoRepository } from './CreateBackup'
 import { planCommand, planForm, planSpec } from './forms'
-import { createObject, patchSpec, projectOf } from './requests'
 
 const href = (plan: DrPlan): string => `/p/${projectOf(plan)}/dr-plans/${plan.meta.name}`
 
@@ -51,7 +52,7 @@ export function PlanDialog({ project, plan, onClose }: { project: string; plan?:
   const form = { ...values, repository: values.repository || (repositories[0] ?? '') }
   const backups = (useList('backup', project).data?.items ?? []).filter(({ spec }) => spec.repository === form.repository)
   const known = [...new Set(backups.map(({ spec }) => spec.vm))].sort().slice(0, 20)
-  const submit = () => (old ? patchSpec('dr-plan', old, planSpec(form, old)) : createObject('dr-plan', project, form.name, planSpec(form)))
+  const submit = () => (old ? patchSpec('dr-plan', old, resetUndefined(planSpec(form))) : createObject('dr-plan', project, form.name, planSpec(form)))
   return (
     <FormDialog title={old ? `Edit DR plan ${form.name}` : 'Create a DR plan'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!form.name || !form.repository}>
       {(problem) => repositories.length === 0 ? <NoRepository project={project} /> : (

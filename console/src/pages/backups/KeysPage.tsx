@@ -1,4 +1,5 @@
 // The project's backup keys: export and import.
+import { createObject } from '../../api/objects'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
 import type { BackupKey } from '../../api/types'
@@ -17,7 +18,7 @@ import { RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { createObject, downloadKey, startJob } from './requests'
+import { downloadKey, startJob } from './requests'
 
 const COLUMNS: Column<BackupKey>[] = [
   nameColumn(),

@@ -1,6 +1,6 @@
 // The list of backup policies.
 import { useList } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { BackupPolicy } from '../../api/types'
 import { useProject } from '../../app/project'
 import { Dash, PageLink } from '../../components/cells'
@@ -14,7 +14,6 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { retentionText, scheduleText } from './forms'
 import { PolicyDialog } from './PolicyDialog'
-import { projectOf } from './requests'
 
 const href = (policy: BackupPolicy): string => `/p/${projectOf(policy)}/backup-policies/${policy.meta.name}`
 

@@ -1,5 +1,6 @@
 // The form that creates or edits a backup policy.
 import { useState } from 'react'
+import { createObject, patchSpec } from '../../api/objects'
 import type { BackupPolicy } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
@@ -8,8 +9,7 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 import { NoRepository } from './CreateBackup'
-import { DAYS, policyCommand, policyForm, policySpec, RULES } from './forms'
-import { createObject, patchSpec } from './requests'
+import { DAYS, policyCommand, policyForm, policyPatch, policySpec, RULES } from './forms'
 
 const capitalized = (word: string): string => word.charAt(0).toUpperCase() + word.slice(1)
 
@@ -19,7 +19,7 @@ export function PolicyDialog({ project, policy, onClose }: { project: string; po
   const repositories = useNames('repository')
   const { values, set, bind } = useForm(policyForm(old))
   const form = { ...values, repository: values.repository || (repositories[0] ?? '') }
-  const submit = () => (old ? patchSpec('backup-policy', old, policySpec(form, old)) : createObject('backup-policy', project, form.name, policySpec(form)))
+  const submit = () => (old ? patchSpec('backup-policy', old, policyPatch(form, old)) : createObject('backup-policy', project, form.name, policySpec(form)))
   const toggleDay = (day: string, on: boolean) => set({ days: DAYS.filter((other) => (other === day ? on : form.days.includes(other))) })
   return (
     <FormDialog title={old ? `Edit policy ${form.name}` : 'Create a backup policy'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!form.name || !form.repository}>

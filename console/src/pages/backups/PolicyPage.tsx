@@ -1,6 +1,8 @@
 // One backup policy: its timeline, settings, VMs and runs.
 import { useParams } from '@tanstack/react-router'
+import { patchSpec, startVerb } from '../../api/objects'
 import { useList, useObject } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { BackupPolicy } from '../../api/types'
 import { Ago, Dash, PageLink } from '../../components/cells'
 import { DialogButton } from '../../components/form/DialogButton'
@@ -14,7 +16,6 @@ import { POLICY_LABEL } from './BackupsPage'
 import { listText, pairsText, retentionText, scheduleText } from './forms'
 import { PolicyDialog } from './PolicyDialog'
 import { PruneDialog } from './PruneDialog'
-import { patchSpec, projectOf, startVerb } from './requests'
 import { Timeline } from './Timeline'
 
 export function PolicyPage() {
@@ -47,7 +48,7 @@ function Actions({ policy }: { policy: BackupPolicy }) {
   const toggle = () => void patchSpec('backup-policy', policy, { paused: !paused }).catch((error: unknown) => notifyError(`Cannot change ${name}`, error))
   return (
     <>
-      <button type="button" className="btn btn-primary" disabled={Boolean(policy.status.run)} onClick={() => announce(`a run of ${name}`, startVerb('backup-policy', policy, 'run'))}>
+      <button type="button" className="btn btn-primary" disabled={Boolean(policy.status.run)} onClick={() => announce(`a run of ${name}`, startVerb('backup-policy', policy, 'run', {}))}>
         Run now
       </button>
       <button type="button" className="btn" onClick={toggle}>{paused ? 'Resume' : 'Pause'}</button>

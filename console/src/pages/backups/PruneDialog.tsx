@@ -2,13 +2,14 @@
 import { useQuery } from '@tanstack/react-query'
 import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
+import { startVerb } from '../../api/objects'
+import { projectOf } from '../../api/refs'
 import type { BackupPolicy, PrunePreview } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { FormDialog } from '../../components/form/FormDialog'
 import { count } from '../../components/format'
 import { Loaded } from '../../components/Page'
 import { Rows } from '../../components/table/Rows'
-import { projectOf, startVerb } from './requests'
 
 export function PruneDialog({ policy, onClose }: { policy: BackupPolicy; onClose: () => void }) {
   const { name, uid } = policy.meta
@@ -17,7 +18,7 @@ export function PruneDialog({ policy, onClose }: { policy: BackupPolicy; onClose
     queryFn: ({ signal }) => request<PrunePreview>('POST', `${objectPath('backup-policy', projectOf(policy), name)}/preview-prune`, { body: {}, signal }),
   })
   return (
-    <FormDialog title={`Prune ${name}`} submit="Prune" danger disabled={!preview.data} onSubmit={() => startVerb('backup-policy', policy, 'prune')} onClose={onClose}>
+    <FormDialog title={`Prune ${name}`} submit="Prune" danger disabled={!preview.data} onSubmit={() => startVerb('backup-policy', policy, 'prune', {})} onClose={onClose}>
       {() => (
         <>
           <Loaded query={preview} rows={2}>

@@ -3,6 +3,7 @@ import { Ellipsis } from 'lucide-react'
 import { useState } from 'react'
 import { useList, useSystemRole } from '../../api/queries'
 import { refOf } from '../../api/refs'
+import type { Schemas } from '../../api/requestTypes'
 import type { Repository } from '../../api/types'
 import { useProject } from '../../app/project'
 import { Dash, nameColumn } from '../../components/cells'
@@ -52,7 +53,7 @@ function Actions({ repository }: { repository: Repository }) {
   const [project, system] = [useProject(), useSystemRole()]
   const [dialog, setDialog] = useState<'prune' | 'sync' | 'repair' | 'edit'>()
   const { name } = repository.meta
-  const job = (label: string, operation: string, noun: string): MenuItem => ({
+  const job = (label: string, operation: Schemas['BackupOperation'], noun: string): MenuItem => ({
     label, onSelect: () => announce(`the ${noun} of ${name}`, startJob(project, operation, { repository: name })),
   })
   const items: MenuItem[] = [

@@ -1,4 +1,5 @@
 // The forms that create or edit a repository, prune it, copy its backups to another one, and repair them.
+import { createObject, patchSpec } from '../../api/objects'
 import type { Repository } from '../../api/types'
 import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
@@ -8,7 +9,7 @@ import { SelectField, TextArea, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { quantityField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
-import { createObject, patchSpec, startJob } from './requests'
+import { startJob } from './requests'
 
 const KINDS = [{ value: 'path', label: 'Directory' }, { value: 's3', label: 'S3 bucket' }]
 

@@ -1,5 +1,7 @@
 // The form that restores a backup: as a new VM or volume, in place, or as a read-only disk of a VM.
+import { startVerb } from '../../api/objects'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Backup } from '../../api/types'
 import { commandLine, repeated } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
@@ -11,7 +13,6 @@ import { readPairs } from '../../components/form/parse'
 import { NoLabels, SkipDamaged } from '../../components/form/restoreOptions'
 import { useForm } from '../../components/form/useForm'
 import { dateTime } from '../../components/format'
-import { projectOf, startVerb } from './requests'
 import { takenAt } from './Timeline'
 
 const MODES = [

@@ -1,9 +1,9 @@
 // Backups on a time axis, one line for each VM and repository.
 import { Link } from '@tanstack/react-router'
+import { projectOf } from '../../api/refs'
 import type { Backup } from '../../api/types'
 import { dateTime } from '../../components/format'
 import { useNow } from '../../components/hooks'
-import { projectOf } from './requests'
 
 const HOUR_MS = 3_600_000
 const LINES_MAX = 40

@@ -1,7 +1,7 @@
 // The forms of policies and DR plans.
 import { expect, test } from 'vitest'
 import type { BackupPolicy } from '../../api/types'
-import { planCommand, planForm, planSpec, policyCommand, policyForm, policySpec } from './forms'
+import { planCommand, planForm, planSpec, policyCommand, policyForm, policyPatch, policySpec } from './forms'
 
 test('a policy form gives the same settings as its CLI line', () => {
   const form = { ...policyForm(), name: 'nightly', labels: 'tier = db', repository: 'vault', timeZone: 'UTC', quota: '1 TiB' }
@@ -13,7 +13,7 @@ test('a policy form gives the same settings as its CLI line', () => {
 
 test('editing a policy removes the labels and limits that were cleared', () => {
   const old = { spec: { selector: { tier: 'db', site: 'a' } } } as unknown as BackupPolicy
-  expect(policySpec({ ...policyForm(), labels: 'site=b' }, old)).toMatchObject({ selector: { tier: null, site: 'b' }, quota: null, replicate_to: null })
+  expect(policyPatch({ ...policyForm(), labels: 'site=b' }, old)).toMatchObject({ selector: { tier: null, site: 'b' }, quota: null, replicate_to: null })
 })
 
 test('each line of a DR plan is one step of the start order', () => {

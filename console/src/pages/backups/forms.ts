@@ -1,4 +1,6 @@
 // Converts between the forms of policies and DR plans, their specs, and the equivalent CLI lines.
+import { replaceEntries, resetUndefined } from '../../api/mergePatch'
+import type { Schemas, Spec, SpecPatch } from '../../api/requestTypes'
 import type { BackupPolicy, DrPlan } from '../../api/types'
 import { commandLine, repeated } from '../../components/command'
 import { quantityField, readPairs, splitList, validationError } from '../../components/form/parse'
@@ -15,7 +17,7 @@ export interface PolicyForm extends Record<(typeof RULES)[number], string> {
   excludeDisks: string
   at: string
   every: string
-  days: string[]
+  days: Schemas['BackupDay'][]
   timeZone: string
   bandwidth: string
   quota: string
@@ -55,22 +57,25 @@ export function policyForm(policy?: BackupPolicy): PolicyForm {
   }
 }
 
-/** The spec of a new policy, or with `old` a merge patch that also removes what the form has cleared. */
-export function policySpec(form: PolicyForm, old?: BackupPolicy): object {
-  const absent = old ? null : undefined
+export function policySpec(form: PolicyForm): Spec<'backup-policy'> {
   const count = (rule: (typeof RULES)[number]): [string, number] => {
     if (!/^\d{0,9}$/.test(form[rule].trim())) throw validationError(`spec.keep.${rule}`, 'enter a whole number')
     return [rule, Number(form[rule])]
   }
-  const removed = Object.keys(old?.spec.selector ?? {}).map((key): [string, null] => [key, null])
   return {
-    selector: Object.fromEntries<string | null>([...removed, ...readPairs('spec.selector', form.labels)]),
-    repository: form.repository, replicate_to: form.replica || absent, exclude_disks: splitList(form.excludeDisks),
-    schedule: { at: form.at, every: quantityField('spec.schedule.every', form.every, 'duration') ?? absent, days: form.days, time_zone: form.timeZone.trim() },
+    selector: Object.fromEntries(readPairs('spec.selector', form.labels)),
+    repository: form.repository, replicate_to: form.replica || undefined, exclude_disks: splitList(form.excludeDisks),
+    schedule: { at: form.at, every: quantityField('spec.schedule.every', form.every, 'duration'), days: form.days, time_zone: form.timeZone.trim() },
     keep: Object.fromEntries(RULES.map(count)),
-    bandwidth: quantityField('spec.bandwidth', form.bandwidth, 'bandwidth') ?? absent, quota: quantityField('spec.quota', form.quota, 'storage') ?? absent,
-    scrub: form.scrub, boot_test: form.bootTest, boot_timeout: quantityField('spec.boot_timeout', form.bootTimeout, 'duration') ?? absent,
+    bandwidth: quantityField('spec.bandwidth', form.bandwidth, 'bandwidth'), quota: quantityField('spec.quota', form.quota, 'storage'),
+    scrub: form.scrub, boot_test: form.bootTest, boot_timeout: quantityField('spec.boot_timeout', form.bootTimeout, 'duration'),
   }
+}
+
+/** Also removes what the form has cleared. */
+export function policyPatch(form: PolicyForm, old: BackupPolicy): SpecPatch<'backup-policy'> {
+  const spec = policySpec(form)
+  return { ...resetUndefined(spec), selector: replaceEntries(old.spec.selector, spec.selector) }
 }
 
 export function policyCommand(form: PolicyForm): string {
@@ -102,13 +107,12 @@ export function planForm(plan?: DrPlan): PlanForm {
 
 const startSteps = (form: PlanForm): string[][] => form.vms.split('\n').map(splitList).filter((names) => names.length > 0)
 
-export function planSpec(form: PlanForm, old?: DrPlan): object {
-  const absent = old ? null : undefined
+export function planSpec(form: PlanForm): Spec<'dr-plan'> {
   return {
     repository: form.repository, vms: startSteps(form).flatMap((names, step) => names.map((name) => ({ name, order: step + 1 }))),
-    networks: readPairs('spec.networks', form.networks).map(([from, to]) => ({ from, to })), pool: form.pool || absent, instant: form.instant,
-    rpo_target: quantityField('spec.rpo_target', form.rpoTarget, 'duration') ?? absent,
-    boot_timeout: quantityField('spec.boot_timeout', form.bootTimeout, 'duration') ?? absent,
+    networks: readPairs('spec.networks', form.networks).map(([from, to]) => ({ from, to })), pool: form.pool || undefined, instant: form.instant,
+    rpo_target: quantityField('spec.rpo_target', form.rpoTarget, 'duration'),
+    boot_timeout: quantityField('spec.boot_timeout', form.bootTimeout, 'duration'),
   }
 }
 

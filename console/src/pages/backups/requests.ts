@@ -1,24 +1,10 @@
 // The API requests of the backup pages. A request's task appears in the drawer.
-import { cacheObject, cacheTask } from '../../api/cache'
 import { request } from '../../api/client'
-import { listPath, objectPath } from '../../api/kinds'
-import type { AnyObject, BackupKey, KindName, Kinds, Task } from '../../api/types'
-
-export const projectOf = (object: AnyObject): string => object.meta.project ?? 'default'
-
-export async function createObject(kind: KindName, project: string, name: string, spec: object): Promise<void> {
-  await request('POST', listPath(kind, project), { body: { meta: { name }, spec }, headers: { 'idempotency-key': crypto.randomUUID() } })
-}
-
-/** Applies a merge patch to the spec, unless the object has changed since it was read. */
-export async function patchSpec<K extends KindName>(kind: K, object: AnyObject, spec: object): Promise<void> {
-  const headers = { 'if-match': `"${object.meta.revision}"` }
-  cacheObject(kind, await request<Kinds[K]>('PATCH', objectPath(kind, projectOf(object), object.meta.name), { body: { spec }, headers }))
-}
-
-export async function startVerb(kind: KindName, object: AnyObject, verb: string, body: object = {}): Promise<void> {
-  cacheTask(await request<Task>('POST', `${objectPath(kind, projectOf(object), object.meta.name)}/${verb}`, { body }))
-}
+import { objectPath } from '../../api/kinds'
+import { createObject } from '../../api/objects'
+import { projectOf } from '../../api/refs'
+import type { Schemas, Spec } from '../../api/requestTypes'
+import type { BackupKey } from '../../api/types'
 
 /** `STEM-20260131-120000-a1b2`, as the CLI names backups and jobs. */
 export function timestamped(stem: string): string {
@@ -26,7 +12,7 @@ export function timestamped(stem: string): string {
   return `${stem.slice(0, 42)}-${digits.slice(0, 8)}-${digits.slice(8, 14)}-${crypto.randomUUID().slice(0, 4)}`
 }
 
-export function startJob(project: string, operation: string, spec: object): Promise<void> {
+export function startJob(project: string, operation: Schemas['BackupOperation'], spec: Omit<Spec<'backup-job'>, 'operation'>): Promise<void> {
   return createObject('backup-job', project, timestamped(operation), { operation, ...spec })
 }
 

@@ -1,9 +1,10 @@
 // One load balancer: its traffic, targets, blocked sources, access log and spec.
 import { useParams } from '@tanstack/react-router'
 import type { ReactNode } from 'react'
-import { request } from '../../api/client'
-import { objectPath } from '../../api/kinds'
+import { patchObject } from '../../api/objects'
 import { useObject } from '../../api/queries'
+import { projectOf } from '../../api/refs'
+import type { Patch } from '../../api/requestTypes'
 import type { LoadBalancer, LoadBalancerTraffic } from '../../api/types'
 import { Dash } from '../../components/cells'
 import { QueryChart } from '../../components/chart/QueryChart'
@@ -16,7 +17,6 @@ import { SpecTab } from '../../components/spec/SpecTab'
 import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
 import { Tabs } from '../../components/Tabs'
-import { projectOf } from '../backups/requests'
 import { Overview } from './Overview'
 import { useTraffic } from './traffic'
 
@@ -45,8 +45,7 @@ export function BalancerPage() {
 const certificateWarnings = (report?: { certificate_warnings?: string[] } | null): string[] => report?.certificate_warnings ?? []
 
 function save(base: LoadBalancer, patch: unknown): Promise<LoadBalancer> {
-  const headers = { 'if-match': `"${base.meta.revision}"` }
-  return request<LoadBalancer>('PATCH', objectPath('load-balancer', projectOf(base), base.meta.name), { body: patch, headers })
+  return patchObject('load-balancer', base, patch as Patch<'load-balancer'>)
 }
 
 function Tab({ tab, balancer }: { tab: string; balancer: LoadBalancer }) {

@@ -1,7 +1,8 @@
 // The list of load balancers: create, delete.
 import type { ReactNode } from 'react'
+import { createObject } from '../../api/objects'
 import { useList } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { LoadBalancer } from '../../api/types'
 import { useProject } from '../../app/project'
 import { ageColumn, Dash, PageLink } from '../../components/cells'
@@ -15,7 +16,6 @@ import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { createObject, projectOf } from '../backups/requests'
 import { allowsTargetTls, balancerCommand, balancerSpec, EMPTY_FORM, isHttp, needsCertificate } from './forms'
 
 const PROTOCOLS = [

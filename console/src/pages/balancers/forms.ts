@@ -1,15 +1,18 @@
 // The form of a new load balancer: its spec, and the equivalent command.
+import type { Schemas, Spec } from '../../api/requestTypes'
 import { commandLine, repeated } from '../../components/command'
 import { readPairs } from '../../components/form/parse'
 
+type Backend = Spec<'load-balancer'>['backends'][number]
+
 export interface BalancerForm {
   name: string
-  protocol: string
+  protocol: Schemas['ListenerProtocol']
   port: string
   labels: string
   targetPort: string
   healthPath: string
-  algorithm: string
+  algorithm: NonNullable<Backend['algorithm']>
   floatingIp: string
   chain: string
   key: string
@@ -48,14 +51,14 @@ function visible(form: BalancerForm): BalancerForm {
   }
 }
 
-function targetTls(form: BalancerForm): object | undefined {
+function targetTls(form: BalancerForm): Backend['tls'] {
   if (form.targetTls === 'off') return undefined
   return { server_name: form.serverName || undefined, ca_certificate: form.targetCa || undefined, insecure_skip_verify: form.targetTls === 'skip' }
 }
 
-export function balancerSpec(values: BalancerForm): object {
+export function balancerSpec(values: BalancerForm): Spec<'load-balancer'> {
   const form = visible(values)
-  const backend = {
+  const backend: Backend = {
     name: 'default',
     labels: Object.fromEntries(readPairs('spec.backends[0].labels', form.labels)),
     port: Number(form.targetPort),

@@ -3,8 +3,8 @@ import { useQuery } from '@tanstack/react-query'
 import { queryClient } from '../../api/cache'
 import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
+import { projectOf } from '../../api/refs'
 import type { LoadBalancer, LoadBalancerTraffic } from '../../api/types'
-import { projectOf } from '../backups/requests'
 import { WINDOW_MS, type Sample } from './rates'
 
 const REFRESH_MS = 2000

@@ -1,6 +1,6 @@
 // The form that adds a query to a saved dashboard, or to a new one.
 import { useNavigate } from '@tanstack/react-router'
-import { createObject, patchSpec } from '../../api/monitoring'
+import { createObject, patchSpec } from '../../api/objects'
 import { useList } from '../../api/queries'
 import type { Unit } from '../../components/chart/units'
 import { SelectField, TextArea, TextField } from '../../components/form/Field'

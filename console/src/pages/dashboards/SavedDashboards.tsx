@@ -2,9 +2,9 @@
 import { Link, useParams } from '@tanstack/react-router'
 import { ArrowUp, Trash2 } from 'lucide-react'
 import { useState } from 'react'
-import { patchSpec } from '../../api/monitoring'
+import { patchSpec } from '../../api/objects'
 import { useList, useObject } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { Dashboard, DashboardPanel } from '../../api/types'
 import { useProject } from '../../app/project'
 import { ageColumn } from '../../components/cells'
@@ -21,7 +21,7 @@ import { AddPanel } from './AddPanel'
 import { MarkList } from './DashboardPage'
 import { chartUnit } from './units'
 
-const hrefOf = (dashboard: Dashboard): string => `/p/${dashboard.meta.project ?? 'default'}/saved-dashboards/${dashboard.meta.name}`
+const hrefOf = (dashboard: Dashboard): string => `/p/${projectOf(dashboard)}/saved-dashboards/${dashboard.meta.name}`
 
 const COLUMNS: Column<Dashboard>[] = [
   { id: 'name', title: 'Name', narrow: true, sort: (row) => row.meta.name, cell: (row) => <Link to={hrefOf(row)} className="link font-medium">{row.meta.name}</Link> },

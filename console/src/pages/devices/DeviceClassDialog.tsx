@@ -1,25 +1,16 @@
 // The form for a new or a changed device class.
 import { useState } from 'react'
-import { cacheObject } from '../../api/cache'
-import { request } from '../../api/client'
-import { listPath, objectPath } from '../../api/kinds'
+import { createObject, patchSpec } from '../../api/objects'
 import type { DeviceClass } from '../../api/types'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { splitList } from '../../components/form/parse'
 
-function save(name: string, match: string[], existing?: DeviceClass): Promise<DeviceClass> {
-  if (!existing) return request('POST', listPath('device-class', ''), { body: { meta: { name }, spec: { match } } })
-  const headers = { 'if-match': `"${existing.meta.revision}"` }
-  return request('PATCH', objectPath('device-class', '', name), { body: { spec: { match } }, headers })
-}
-
 export function DeviceClassDialog({ existing, onClose }: { existing?: DeviceClass; onClose: () => void }) {
   const [name, setName] = useState(existing?.meta.name ?? '')
   const [patterns, setPatterns] = useState(existing?.spec.match.join(', ') ?? '')
-  const submit = async (): Promise<void> => {
-    cacheObject('device-class', await save(name, splitList(patterns), existing))
-  }
+  const spec = { match: splitList(patterns) }
+  const submit = () => (existing ? patchSpec('device-class', existing, spec) : createObject('device-class', '', name, spec))
   return (
     <FormDialog
       title={existing ? `Edit device class ${name}` : 'Create a device class'} submit={existing ? 'Save' : 'Create'}

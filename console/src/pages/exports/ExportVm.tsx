@@ -2,13 +2,14 @@
 import { exportPath } from '../../api/actions'
 import { objectPath } from '../../api/kinds'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { snapshotsOf } from '../../components/vm/snapshots'
 import { ExportDialog } from './ExportDialog'
 import { exportSources } from './exportSources'
 
 export function ExportVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
-  const project = vm.meta.project ?? 'default'
+  const project = projectOf(vm)
   const snapshots = useList('snapshot', project).data?.items ?? []
   const { name } = vm.meta
   return (

@@ -4,6 +4,7 @@ import { useState } from 'react'
 import { exportPath } from '../../api/actions'
 import { objectPath } from '../../api/kinds'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Volume } from '../../api/types'
 import { SelectField } from '../../components/form/Field'
 import { ExportDialog } from './ExportDialog'
@@ -23,7 +24,7 @@ export function ExportVolumeButton({ volume }: { volume: Volume }) {
 }
 
 function ExportVolume({ volume, onClose }: { volume: Volume; onClose: () => void }) {
-  const project = volume.meta.project ?? 'default'
+  const project = projectOf(volume)
   const holder = volume.status.attachment?.vm
   const vm = useList('vm', project).data?.items.find((item) => item.meta.name === holder)
   const snapshots = (useList('snapshot', project).data?.items ?? []).filter((item) => item.status.data?.volumes.includes(volume.meta.name))

@@ -1,6 +1,7 @@
 // The learned models with their held-out errors and those of their baselines, and their training.
 import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
+import { patchLatestSpec } from '../../api/objects'
 import { useList } from '../../api/queries'
 import type { Model } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
@@ -43,7 +44,7 @@ function ModelPanel({ model }: { model: Model }) {
   const { name } = model.meta
   const path = objectPath('model', '', name)
   const schedule = (interval: number): void => {
-    request('PATCH', path, { body: { spec: { interval } } }).catch((error: unknown) => notifyError(`Cannot change model ${name}`, error))
+    patchLatestSpec('model', '', name, { interval }).catch((error: unknown) => notifyError(`Cannot change model ${name}`, error))
   }
   const intervals = [...new Set([...INTERVALS, model.spec.interval])].toSorted((a, b) => a - b)
   const train = (

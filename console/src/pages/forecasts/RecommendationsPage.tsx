@@ -2,7 +2,7 @@
 import { useQuery } from '@tanstack/react-query'
 import { useSearch } from '@tanstack/react-router'
 import { request } from '../../api/client'
-import { objectPath } from '../../api/kinds'
+import { patchObject } from '../../api/objects'
 import { useProject } from '../../app/project'
 import { PageLink } from '../../components/cells'
 import { inProject } from '../../components/command'
@@ -34,7 +34,7 @@ export function RecommendationsPage() {
   const command = (rest: string) => <CommandLine text={inProject(`novacron recommend --window ${period}${rest}`, project)} />
   const apply = async ({ vm, revision, recommended_cpus: cpus, recommended_memory: memory }: Recommendation): Promise<void> => {
     try {
-      await request('PATCH', objectPath('vm', project, vm), { body: { spec: { cpus, memory } }, headers: { 'if-match': `"${revision}"` } })
+      await patchObject('vm', { meta: { name: vm, project, revision } }, { spec: { cpus, memory } })
     } finally {
       void query.refetch()
     }

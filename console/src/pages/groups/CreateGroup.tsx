@@ -1,6 +1,6 @@
 // The form for a new placement group.
 import { useState } from 'react'
-import { createGroup } from '../../api/actions'
+import { createObject } from '../../api/objects'
 import type { GroupSpec } from '../../api/types'
 import { Checkbox } from '../../components/form/Checkbox'
 import type { Choice } from '../../components/form/choices'
@@ -21,7 +21,7 @@ export function CreateGroup({ project, onClose }: { project: string; onClose: ()
   const [name, setName] = useState('')
   const { values: spec, set } = useForm<Required<GroupSpec>>({ policy: 'anti_affinity', over: 'node', preferred: false })
   return (
-    <FormDialog title="Create a placement group" submit="Create" onSubmit={() => createGroup(project, name, spec)} onClose={onClose} disabled={!name}>
+    <FormDialog title="Create a placement group" submit="Create" onSubmit={() => createObject('group', project, name, spec)} onClose={onClose} disabled={!name}>
       {(problem) => (
         <>
           <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />

@@ -3,6 +3,7 @@ import { keys, queryClient } from '../../api/cache'
 import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
 import { useList } from '../../api/queries'
+import type { VerbBody } from '../../api/requestTypes'
 import type { DiscoveredVm, ObjectRef } from '../../api/types'
 import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
@@ -12,7 +13,7 @@ import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 
-async function perform(hypervisor: string, verb: 'adopt' | 'release', body: object): Promise<void> {
+async function perform<Verb extends 'adopt' | 'release'>(hypervisor: string, verb: Verb, body: VerbBody<'hypervisor', Verb>): Promise<void> {
   await request('POST', `${objectPath('hypervisor', '', hypervisor)}/${verb}`, { body })
   // `managed_as` is derived when read, so no change of the list is announced.
   await queryClient.invalidateQueries({ queryKey: keys.list('discovered-vm', '') })

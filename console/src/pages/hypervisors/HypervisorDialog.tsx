@@ -1,22 +1,22 @@
 // The form that adds or changes a remote hypervisor.
+import { createObject, patchSpec } from '../../api/objects'
+import type { Schemas } from '../../api/requestTypes'
 import type { Hypervisor } from '../../api/types'
 import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
+import type { Choice } from '../../components/form/choices'
 import { SelectField, TextArea, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
-import { createObject, patchSpec } from '../backups/requests'
 
-type Field = 'name' | 'kind' | 'url' | 'user' | 'password' | 'fingerprint' | 'ca' | 'projects' | 'networks' | 'datastore'
-
-const KINDS = [{ value: 'vsphere', label: 'VMware vCenter or ESXi' }, { value: 'hyperv', label: 'Hyper-V (experimental)' }]
+const KINDS: Choice<Schemas['VmDriver']>[] = [{ value: 'vsphere', label: 'VMware vCenter or ESXi' }, { value: 'hyperv', label: 'Hyper-V (experimental)' }]
 
 const lines = (text: string): string[] => text.split('\n').map((line) => line.trim()).filter(Boolean)
 const each = (flag: string, values: string[]): [string, string][] => values.map((value) => [flag, value])
 
 export function HypervisorDialog({ hypervisor, onClose }: { hypervisor?: Hypervisor; onClose: () => void }) {
   const old = hypervisor?.spec
-  const { values, bind } = useForm<Record<Field, string>>({
+  const { values, bind } = useForm({
     name: hypervisor?.meta.name ?? '', kind: old?.kind ?? 'vsphere', url: old?.url ?? '', user: old?.user ?? '', password: '',
     fingerprint: old?.fingerprint ?? '', ca: old?.ca ?? '', projects: old?.projects.join('\n') ?? 'default', networks: old?.networks.join('\n') ?? '', datastore: old?.datastore ?? '',
   })

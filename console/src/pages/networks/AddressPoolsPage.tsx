@@ -1,6 +1,6 @@
 // The list of address pools, from which tenants reserve floating IPs.
 import { useState } from 'react'
-import { createObject, patchSpec } from '../../api/networking'
+import { createObject, patchSpec } from '../../api/objects'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
 import type { AddressPool } from '../../api/types'
@@ -9,6 +9,7 @@ import { CommandLine } from '../../components/Copy'
 import { EditButton } from '../../components/form/EditButton'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { requireParsed } from '../../components/form/parse'
 import { Empty } from '../../components/Page'
 import { RowDelete } from '../../components/RowDelete'
 import type { Column } from '../../components/table/columns'
@@ -55,7 +56,10 @@ function PoolForm({ pool, onClose }: { pool?: AddressPool; onClose: () => void }
   const [name, setName] = useState(pool?.meta.name ?? '')
   const [text, setText] = useState(pool?.spec.ranges.map(rangeText).join(' ') ?? '')
   const ranges = readRanges(text)
-  const submit = () => (pool ? patchSpec('address-pool', pool, { ranges }) : createObject('address-pool', '', name, { ranges }))
+  const submit = () => {
+    const spec = { ranges: requireParsed('spec.ranges', ranges) }
+    return pool ? patchSpec('address-pool', pool, spec) : createObject('address-pool', '', name, spec)
+  }
   return (
     <FormDialog
       title={pool ? `Edit address pool ${name}` : 'Create an address pool'} submit={pool ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose}

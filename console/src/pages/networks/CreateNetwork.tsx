@@ -1,14 +1,16 @@
 // The form for a new network.
-import { createObject } from '../../api/networking'
+import { createObject } from '../../api/objects'
+import type { Schemas, Spec } from '../../api/requestTypes'
 import { CommandLine } from '../../components/Copy'
+import type { Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
-import { splitList } from '../../components/form/parse'
+import { splitList, wholeNumberField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
 import { EMPTY_MANAGED, ManagedFields, managedFlags, managedSpec } from './ManagedFields'
-import { flags, numberOf } from './syntax'
+import { flags } from './syntax'
 
-const KINDS = [
+const KINDS: Choice<Schemas['NetworkKind']>[] = [
   { value: 'user', label: 'user: NAT with port forwarding' },
   { value: 'managed', label: 'managed: a private subnet across all nodes, requires root' },
   { value: 'bridge', label: 'bridge: attached to the LAN, requires root' },
@@ -17,12 +19,12 @@ const FILTERING = [
   { value: '', label: 'Off' },
   { value: 'on', label: 'On: block spoofing, allow security groups' },
 ]
-const EMPTY = { name: '', kind: 'user', bridge: '', vlan: '', filter: '', guest_addresses: '', subnet: '', subnet6: '', ...EMPTY_MANAGED }
+const EMPTY = { name: '', kind: 'user' as Schemas['NetworkKind'], bridge: '', vlan: '', filter: '', guest_addresses: '', subnet: '', subnet6: '', ...EMPTY_MANAGED }
 type Form = typeof EMPTY
 
-function specOf({ kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, ...managed }: Form): object {
-  if (kind === 'bridge') return { kind, bridge, vlan: numberOf(vlan), ...(filter ? { filter: true, guest_addresses: splitList(guest_addresses) } : {}) }
-  return kind === 'managed' ? { kind, subnet, subnet6: subnet6 || undefined, ...managedSpec(managed, undefined) } : { kind }
+function specOf({ kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, ...managed }: Form): Spec<'network'> {
+  if (kind === 'bridge') return { kind, bridge, vlan: wholeNumberField('spec.vlan', vlan), ...(filter ? { filter: true, guest_addresses: splitList(guest_addresses) } : {}) }
+  return kind === 'managed' ? { kind, subnet, subnet6: subnet6 || undefined, ...managedSpec(managed) } : { kind }
 }
 
 function commandOf({ name, kind, bridge, vlan, filter, guest_addresses, subnet, subnet6, ...managed }: Form): string {

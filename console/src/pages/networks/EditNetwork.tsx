@@ -1,6 +1,7 @@
 // The form that changes a managed network.
 import { useState } from 'react'
-import { patchSpec } from '../../api/networking'
+import { resetUndefined } from '../../api/mergePatch'
+import { patchSpec } from '../../api/objects'
 import type { Network } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { TextField } from '../../components/form/Field'
@@ -13,7 +14,7 @@ export function EditNetwork({ network, onClose }: { network: Network; onClose: (
   const { meta, spec } = network
   const [subnet, setSubnet] = useState(spec.subnet ?? '')
   const { values: form, set } = useForm(managedForm(spec))
-  const submit = () => patchSpec('network', network, { subnet, ...managedSpec(form, null) })
+  const submit = () => patchSpec('network', network, { subnet, ...resetUndefined(managedSpec(form)) })
   return (
     <FormDialog title={`Edit network ${meta.name}`} submit="Save" onSubmit={submit} onClose={onClose} disabled={!subnet}>
       {(problem) => (

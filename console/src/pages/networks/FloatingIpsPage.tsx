@@ -1,7 +1,8 @@
 // The list of floating IPs, and the form that attaches them and forwards their ports.
 import { useState } from 'react'
 import { called } from '../../api/kinds'
-import { createObject, patchSpec } from '../../api/networking'
+import { resetUndefined } from '../../api/mergePatch'
+import { createObject, patchSpec } from '../../api/objects'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
 import type { FloatingIp } from '../../api/types'
@@ -11,6 +12,7 @@ import { CommandLine, CopyText } from '../../components/Copy'
 import { EditButton } from '../../components/form/EditButton'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { requireParsed } from '../../components/form/parse'
 import { Empty } from '../../components/Page'
 import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import type { Column } from '../../components/table/columns'
@@ -77,14 +79,14 @@ function FloatingIpForm({ project, floating, onClose }: { project: string; float
   const shared = floating?.spec.virtual_address
   const [virtual, setVirtual] = useState(shared ? `${shared.network}:${shared.address}` : '')
   const [, network, address] = /^([^:]+):([\d.]+)$/.exec(virtual) ?? []
-  const target = network && !vm ? { network, address } : undefined
+  const target = network && address && !vm ? { network, address } : undefined
   const isMalformed = !vm && virtual !== '' && !target
   const forwards = readForwards(text)
   const vms = [...new Set([...ports.filter((port) => port.spec.host_address).map((port) => port.spec.vm), vm])].filter(Boolean).sort()
-  const submit = () =>
-    floating
-      ? patchSpec('floating-ip', floating, { vm: vm || null, virtual_address: target ?? null, forwards })
-      : createObject('floating-ip', project, name, { pool: pool || undefined, vm: vm || undefined, virtual_address: target, forwards })
+  const submit = () => {
+    const spec = { vm: vm || undefined, virtual_address: target, forwards: requireParsed('spec.forwards', forwards) }
+    return floating ? patchSpec('floating-ip', floating, resetUndefined(spec)) : createObject('floating-ip', project, name, { ...spec, pool: pool || undefined })
+  }
   const verb = vm && !text.trim() ? `attach ${vm}` : floating ? 'set' : 'create'
   return (
     <FormDialog

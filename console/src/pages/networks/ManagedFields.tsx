@@ -1,10 +1,11 @@
 // The settings of a managed network that can change after its creation.
 import type { Problem } from '../../api/client'
+import type { Spec } from '../../api/requestTypes'
 import type { Network } from '../../api/types'
 import { TextField } from '../../components/form/Field'
 import { errorAt } from '../../components/form/FormDialog'
-import { splitList } from '../../components/form/parse'
-import { flags, numberOf } from './syntax'
+import { splitList, wholeNumberField } from '../../components/form/parse'
+import { flags } from './syntax'
 
 export const EMPTY_MANAGED = { mtu: '', dns_servers: '', search_domains: '', router: '' }
 export type ManagedForm = typeof EMPTY_MANAGED
@@ -16,10 +17,9 @@ export function managedForm(spec: Partial<Network['spec']>): ManagedForm {
   return { mtu: String(spec.mtu ?? ''), dns_servers: spec.dns_servers?.join(' ') ?? '', search_domains: spec.search_domains?.join(' ') ?? '', router: spec.router ?? '' }
 }
 
-/** `empty` is the value of an empty field: `null` clears it in a patch. */
-export function managedSpec(form: ManagedForm, empty: null | undefined): object {
-  const list = (text: string) => (text.trim() ? splitList(text) : empty)
-  return { mtu: numberOf(form.mtu.trim()) ?? empty, dns_servers: list(form.dns_servers), search_domains: list(form.search_domains), router: form.router.trim() || empty }
+export function managedSpec(form: ManagedForm): Pick<Spec<'network'>, keyof ManagedForm> {
+  const list = (text: string) => (text.trim() ? splitList(text) : undefined)
+  return { mtu: wholeNumberField('spec.mtu', form.mtu), dns_servers: list(form.dns_servers), search_domains: list(form.search_domains), router: form.router.trim() || undefined }
 }
 
 /** The flags for the fields that differ from `before`. */

@@ -1,6 +1,6 @@
 // The list of security groups, and the form for their rules.
 import { useState } from 'react'
-import { createObject, patchSpec } from '../../api/networking'
+import { createObject, patchSpec } from '../../api/objects'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
 import type { Port, SecurityGroup } from '../../api/types'
@@ -10,6 +10,7 @@ import { CommandLine } from '../../components/Copy'
 import { EditButton } from '../../components/form/EditButton'
 import { TextArea, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { requireParsed } from '../../components/form/parse'
 import { Empty } from '../../components/Page'
 import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import type { Column } from '../../components/table/columns'
@@ -70,7 +71,10 @@ function GroupForm({ project, group, onClose }: { project: string; group?: Secur
   const [name, setName] = useState(group?.meta.name ?? '')
   const [text, setText] = useState(group?.spec.rules.map(ruleText).join('\n') ?? '')
   const rules = readRules(text)
-  const submit = () => (group ? patchSpec('security-group', group, { rules }) : createObject('security-group', project, name, { rules }))
+  const submit = () => {
+    const spec = { rules: requireParsed('spec.rules', rules) }
+    return group ? patchSpec('security-group', group, spec) : createObject('security-group', project, name, spec)
+  }
   return (
     <FormDialog
       title={group ? `Edit security group ${name}` : 'Create a security group'} submit={group ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose}

@@ -100,6 +100,3 @@ export const rangeText = ({ first, last }: AddressRange): string => `${first}-${
 
 /** ` --flag a --flag b` */
 export const flags = (flag: string, text: string): string => splitList(text).map((word) => ` ${flag} ${word}`).join('')
-
-/** Text that is not a number is sent unchanged, so that the server rejects it. */
-export const numberOf = (text: string): number | string | undefined => (/^\d+$/.test(text) ? Number(text) : text || undefined)

@@ -1,6 +1,7 @@
 // A node's NUMA cells: resources, allocation and VMs.
 import { Link } from '@tanstack/react-router'
 import { useAllProjects } from '../../api/allProjects'
+import { projectOf } from '../../api/refs'
 import type { Node, Vm } from '../../api/types'
 import { useProject } from '../../app/project'
 import { bytes, cpus } from '../../components/format'
@@ -31,7 +32,7 @@ function CellPanel({ node, cell, vms }: { node: Node; cell: Cell; vms: Vm[] }) {
           <ul className="divide-y divide-line" aria-label={`VMs in cell ${cell.cell}`}>
             {lines.map(({ vm, share }) => (
               <li key={vm.meta.uid} className="flex justify-between gap-4 py-1">
-                <Link to="/p/$project/vms/$name" params={{ project: vm.meta.project ?? 'default', name: vm.meta.name }} className="link">
+                <Link to="/p/$project/vms/$name" params={{ project: projectOf(vm), name: vm.meta.name }} className="link">
                   {vm.meta.name}
                 </Link>
                 <span className="text-dim">{shareText(share)}</span>

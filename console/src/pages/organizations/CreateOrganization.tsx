@@ -1,6 +1,6 @@
 // The form for a new organization.
 import { useState } from 'react'
-import { createOrganization } from '../../api/actions'
+import { createObject } from '../../api/objects'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 
@@ -8,7 +8,7 @@ export function CreateOrganization({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState('')
   const [description, setDescription] = useState('')
   return (
-    <FormDialog title="Create an organization" submit="Create" onSubmit={() => createOrganization(name, description)} onClose={onClose} disabled={!name}>
+    <FormDialog title="Create an organization" submit="Create" onSubmit={() => createObject('organization', '', name, { description })} onClose={onClose} disabled={!name}>
       {(problem) => (
         <>
           <TextField

@@ -1,7 +1,7 @@
 // Changes a pool's tier, cost and access to Ceph.
 import { SlidersHorizontal } from 'lucide-react'
 import { useState } from 'react'
-import { patchPool } from '../../api/actions'
+import { patchLatestSpec } from '../../api/objects'
 import type { Pool } from '../../api/types'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
@@ -25,7 +25,7 @@ function ChangePool({ pool, onClose }: { pool: Pool; onClose: () => void }) {
   const { values, set } = useForm<PoolSettings>({ tier: tier ?? '', cost: String(cost ?? ''), monitors: monitors.join(', '), user: rbd?.user ?? '', key: '' })
   const submit = async (): Promise<void> => {
     const access = rbd ? { monitors: monitorsOf(values), user: values.user || null, key: values.key.trim() || undefined } : undefined
-    await patchPool(pool.meta.name, { tier: values.tier || null, cost: costOf(values) ?? null, rbd: access })
+    await patchLatestSpec('pool', '', pool.meta.name, { tier: values.tier || null, cost: costOf(values) ?? null, rbd: access })
   }
   return (
     <FormDialog title={`Change pool ${pool.meta.name}`} submit="Save" onSubmit={submit} onClose={onClose}>

@@ -1,27 +1,29 @@
 // The form for a new pool.
-import { createPool } from '../../api/actions'
+import { createObject } from '../../api/objects'
+import type { Schemas, Spec } from '../../api/requestTypes'
 import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
+import type { Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 import { CephFields, costOf, monitorsOf, TierFields, type PoolSettings } from './fields'
 
-const KINDS = [{ value: 'dir', label: 'Directory' }, { value: 'lvm', label: 'LVM thin pool' }, { value: 'rbd', label: 'Ceph RBD' }]
+const KINDS: Choice<Schemas['PoolKind']>[] = [{ value: 'dir', label: 'Directory' }, { value: 'lvm', label: 'LVM thin pool' }, { value: 'rbd', label: 'Ceph RBD' }]
 
 interface Form extends PoolSettings {
   name: string
-  kind: string
+  kind: Schemas['PoolKind']
   /** The directory, `VG/THIN`, or the Ceph pool. */
   location: string
   shared: boolean
 }
 
-function specOf(form: Form): object {
+function specOf(form: Form): Spec<'pool'> {
   const location = form.location.trim()
   const common = { kind: form.kind, tier: form.tier || undefined, cost: costOf(form) }
   if (form.kind === 'dir') return { ...common, path: location || undefined, shared: form.shared || undefined }
-  const [group, ...thin] = location.split('/')
+  const [group = '', ...thin] = location.split('/')
   if (form.kind === 'lvm') return { ...common, lvm: { volume_group: group, thin_pool: thin.join('/') } }
   return { ...common, rbd: { pool: location, monitors: monitorsOf(form), user: form.user || undefined, key: form.key.trim() || undefined } }
 }
@@ -38,12 +40,12 @@ export function CreatePool({ onClose }: { onClose: () => void }) {
   const { name, kind, location, shared } = form
   const incomplete = !name || ((shared || kind !== 'dir') && !location.trim())
   return (
-    <FormDialog title="Create a pool" submit="Create" onSubmit={async () => createPool(name, specOf(form))} onClose={onClose} disabled={incomplete}>
+    <FormDialog title="Create a pool" submit="Create" onSubmit={async () => createObject('pool', '', name, specOf(form))} onClose={onClose} disabled={incomplete}>
       {(problem) => (
         <>
           <div className="grid grid-cols-2 gap-3">
             <TextField label="Name" data-autofocus="" {...bind('name', problem, 'meta.name')} />
-            <SelectField label="Kind" value={kind} options={KINDS} onChange={(event) => set({ kind: event.target.value, location: '', shared: false })} />
+            <SelectField label="Kind" value={kind} options={KINDS} onChange={(event) => set({ kind: event.target.value as Form['kind'], location: '', shared: false })} />
           </div>
           {kind === 'dir' && (
             <>

@@ -1,11 +1,13 @@
 // The fields of a pool that can change after its creation: tier, cost and access to Ceph.
 import { Problem } from '../../api/client'
+import type { Schemas } from '../../api/requestTypes'
+import type { Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt } from '../../components/form/FormDialog'
 import { splitList, validationError } from '../../components/form/parse'
 
 export interface PoolSettings {
-  tier: string
+  tier: Schemas['PoolTier'] | ''
   cost: string
   monitors: string
   user: string
@@ -18,7 +20,7 @@ interface Props {
   problem: Problem | undefined
 }
 
-const TIERS = [{ value: '', label: 'None' }, { value: 'hot', label: 'Hot' }, { value: 'warm', label: 'Warm' }, { value: 'cold', label: 'Cold' }]
+const TIERS: Choice<PoolSettings['tier']>[] = [{ value: '', label: 'None' }, { value: 'hot', label: 'Hot' }, { value: 'warm', label: 'Warm' }, { value: 'cold', label: 'Cold' }]
 
 export const monitorsOf = (values: PoolSettings): string[] => splitList(values.monitors)
 
@@ -31,7 +33,7 @@ export function costOf({ cost }: PoolSettings): number | undefined {
 export function TierFields({ values, set, problem }: Props) {
   return (
     <div className="grid grid-cols-2 gap-3">
-      <SelectField label="Tier" value={values.tier} options={TIERS} error={errorAt(problem, 'spec.tier')} onChange={(event) => set({ tier: event.target.value })} />
+      <SelectField label="Tier" value={values.tier} options={TIERS} error={errorAt(problem, 'spec.tier')} onChange={(event) => set({ tier: event.target.value as PoolSettings['tier'] })} />
       <TextField label="Cost (optional)" hint="Per GiB and month" inputMode="decimal" value={values.cost} error={errorAt(problem, 'spec.cost')} onChange={(event) => set({ cost: event.target.value })} />
     </div>
   )

@@ -1,6 +1,6 @@
 // The form for a new or a changed performance profile.
 import { useState } from 'react'
-import { createProfile, patchProfile } from '../../api/actions'
+import { createObject, patchSpec } from '../../api/objects'
 import type { NumaPolicy, Profile } from '../../api/types'
 import { Checkbox } from '../../components/form/Checkbox'
 import { SelectField, TextField } from '../../components/form/Field'
@@ -29,7 +29,7 @@ export function ProfileDialog({ profile, onClose }: { profile: Profile; onClose:
   const [name, setName] = useState('')
   const [spec, setSpec] = useState(profile.spec)
   const submit = async () => {
-    await (creating ? createProfile(name, spec) : patchProfile(profile, spec))
+    await (creating ? createObject('profile', '', name, spec) : patchSpec('profile', profile, spec))
   }
   return (
     <FormDialog

@@ -1,6 +1,6 @@
 // Grants and revokes the roles of a provider's groups. Both replace the whole list and fail on a concurrent change.
 import { useState } from 'react'
-import { patchProvider } from '../../api/actions'
+import { patchSpec } from '../../api/objects'
 import type { GroupRole, Provider } from '../../api/types'
 import { useProject } from '../../app/project'
 import { RoleFields } from '../../components/access/RoleFields'
@@ -24,7 +24,7 @@ export function GrantGroupRole({ provider, onClose }: Props) {
   const [group, setGroup] = useState('')
   const [choice, setChoice] = useState({ role: 'member', place: organization ? `organization ${organization}` : `project ${project}` })
   const given = { group, role: choice.role, ...parseScope(choice.place) }
-  const submit = () => patchProvider(provider, { roles: [...without(provider, given), given] })
+  const submit = () => patchSpec('provider', provider, { roles: [...without(provider, given), given] })
   return (
     <FormDialog title="Grant a role to a group" submit="Grant" onSubmit={submit} onClose={onClose} disabled={!group}>
       {() => (
@@ -42,7 +42,7 @@ export function GrantGroupRole({ provider, onClose }: Props) {
 
 export function RevokeGroupRole({ provider, given, onClose }: Props & { given: GroupRole }) {
   return (
-    <FormDialog title={`Revoke ${called(given)}?`} submit="Revoke" danger onSubmit={() => patchProvider(provider, { roles: without(provider, given) })} onClose={onClose}>
+    <FormDialog title={`Revoke ${called(given)}?`} submit="Revoke" danger onSubmit={() => patchSpec('provider', provider, { roles: without(provider, given) })} onClose={onClose}>
       {() => <p>The group’s users lose this role immediately. Users left without a role also lose their sessions and tokens.</p>}
     </FormDialog>
   )

@@ -1,12 +1,14 @@
 // The form that creates or edits an identity provider.
 import { useState } from 'react'
-import { createProvider, patchProvider } from '../../api/actions'
+import { createObject, patchSpec } from '../../api/objects'
+import type { Schemas } from '../../api/requestTypes'
 import type { Provider } from '../../api/types'
+import type { Choice } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
 
-const KINDS = [{ value: 'oidc', label: 'OpenID Connect' }, { value: 'github', label: 'GitHub' }]
+const KINDS: Choice<Schemas['ProviderKind']>[] = [{ value: 'oidc', label: 'OpenID Connect' }, { value: 'github', label: 'GitHub' }]
 
 export function ProviderForm({ provider, onClose }: { provider?: Provider; onClose: () => void }) {
   // Keep the revision that the form started from, so that concurrent changes are not overwritten.
@@ -17,7 +19,7 @@ export function ProviderForm({ provider, onClose }: { provider?: Provider; onClo
   })
   const { name, kind, issuer, organization, id, secret, claim, scopes } = form
   const spec = { client: { id, secret: secret || undefined }, groups_claim: claim || null, scopes: scopes.match(/\S+/g) ?? [] }
-  const submit = () => (old ? patchProvider(old, spec) : createProvider(name, { ...spec, kind, issuer, organization: organization || null }))
+  const submit = () => (old ? patchSpec('provider', old, spec) : createObject('provider', '', name, { ...spec, kind, issuer, organization: organization || null }))
   return (
     <FormDialog title={old ? `Edit ${name}` : 'Create an identity provider'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!name || !id}>
       {(problem) => (

@@ -1,6 +1,6 @@
 // The form for a custom role.
 import { useState } from 'react'
-import { createRole } from '../../api/actions'
+import { createObject } from '../../api/objects'
 import { TextArea, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { splitList } from '../../components/form/parse'
@@ -11,7 +11,7 @@ export function CreateRole({ onClose }: { onClose: () => void }) {
   const [text, setText] = useState('')
   const permissions = splitList(text)
   return (
-    <FormDialog title="Create a role" submit="Create" onSubmit={() => createRole(name, description, permissions)} onClose={onClose} disabled={!name || permissions.length === 0}>
+    <FormDialog title="Create a role" submit="Create" onSubmit={() => createObject('role', '', name, { description, permissions })} onClose={onClose} disabled={!name || permissions.length === 0}>
       {(problem) => (
         <>
           <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />

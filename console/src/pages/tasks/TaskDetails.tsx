@@ -3,6 +3,7 @@ import { Link } from '@tanstack/react-router'
 import type { ReactNode } from 'react'
 import { Problem } from '../../api/client'
 import { useEvents } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Balance, LogLine, Task } from '../../api/types'
 import { EventList } from '../../components/EventList'
 import { dateTime } from '../../components/format'
@@ -103,7 +104,7 @@ function Balanced({ balance }: { balance: Balance }) {
 
 function TargetEvents({ task }: { task: Task }) {
   const { target } = task.spec
-  const query = useEvents(task.meta.project ?? 'default', `${target.kind}/${target.name}`)
+  const query = useEvents(projectOf(task), `${target.kind}/${target.name}`)
   const events = eventsDuring(task, query.data ?? [])
   return (
     <section className="min-w-0">

@@ -2,6 +2,7 @@
 import { useQuery } from '@tanstack/react-query'
 import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
+import { projectOf } from '../../api/refs'
 import type { Task, Trace } from '../../api/types'
 import { colourOf } from '../../components/chart/data'
 import { formatValue } from '../../components/chart/units'
@@ -10,7 +11,7 @@ import { Loaded, Panel } from '../../components/Page'
 const SPANS_MAX = 500
 
 export function TaskTrace({ task }: { task: Task }) {
-  const path = `${objectPath('task', task.meta.project ?? 'default', task.meta.name)}/trace`
+  const path = `${objectPath('task', projectOf(task), task.meta.name)}/trace`
   const query = useQuery({
     queryKey: ['trace', path, task.status.state],
     queryFn: ({ signal }) => request<Trace>('GET', path, { signal }),

@@ -1,6 +1,7 @@
 // The list of tasks, newest first.
 import { Link } from '@tanstack/react-router'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Task } from '../../api/types'
 import { useProject } from '../../app/project'
 import { CommandLine } from '../../components/Copy'
@@ -13,7 +14,7 @@ import { CancelTask, taskMark, TaskProgress, TaskTarget, took } from '../../comp
 
 function Kind({ task }: { task: Task }) {
   return (
-    <Link to="/p/$project/tasks/$name" params={{ project: task.meta.project ?? 'default', name: task.meta.name }} className="link">
+    <Link to="/p/$project/tasks/$name" params={{ project: projectOf(task), name: task.meta.name }} className="link">
       {task.spec.action}
     </Link>
   )
@@ -53,7 +54,7 @@ export function TasksPage() {
     <ListPage
       title="Tasks" id="tasks" query={query} columns={COLUMNS} sort="-created"
       texts={(task) => [task.status.state, task.spec.action, task.spec.target.name, task.status.outcome?.error?.message ?? '']}
-      href={(task) => `/p/${task.meta.project ?? 'default'}/tasks/${task.meta.name}`} signature={(task) => task.status.state}
+      href={(task) => `/p/${projectOf(task)}/tasks/${task.meta.name}`} signature={(task) => task.status.state}
       where={(task, state) => (!state.state || task.status.state === state.state) && (!state.kind || task.spec.action === state.kind)}
       toolbar={(state) => (
         <>

@@ -1,5 +1,6 @@
 // The form that creates or edits a tiering policy.
 import { useState } from 'react'
+import { createObject, patchSpec } from '../../api/objects'
 import type { TieringPolicy } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
@@ -7,15 +8,14 @@ import { choices, useNames } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { useForm } from '../../components/form/useForm'
-import { createObject, patchSpec } from '../backups/requests'
-import { policyCommand, policyForm, policySpec } from './policyForm'
+import { policyCommand, policyForm, policyPatch, policySpec } from './policyForm'
 
 export function PolicyDialog({ policy, onClose }: { policy?: TieringPolicy; onClose: () => void }) {
   // Saving fails if another client changes the policy while the form is open.
   const [old] = useState(policy)
   const repositories = useNames('repository')
   const { values: form, set, bind } = useForm(policyForm(old))
-  const submit = () => (old ? patchSpec('tiering-policy', old, policySpec(form, old)) : createObject('tiering-policy', '', form.name, policySpec(form)))
+  const submit = () => (old ? patchSpec('tiering-policy', old, policyPatch(form, old)) : createObject('tiering-policy', '', form.name, policySpec(form)))
   return (
     <FormDialog title={old ? `Edit policy ${form.name}` : 'Create a tiering policy'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!form.name}>
       {(problem) => (

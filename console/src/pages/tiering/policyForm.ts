@@ -1,4 +1,6 @@
 // Converts between a tiering policy and the text of its form.
+import { replaceEntries, resetUndefined } from '../../api/mergePatch'
+import type { Schemas, Spec, SpecPatch } from '../../api/requestTypes'
 import type { TieringPolicy } from '../../api/types'
 import { shellQuote } from '../../components/command'
 import { quantityField, splitList, validationError } from '../../components/form/parse'
@@ -38,16 +40,15 @@ function matches(field: string, text: string, pattern: RegExp, example: string):
   })
 }
 
-/** The spec of a new policy, or with `old` a merge patch. An empty field takes its default. */
-export function policySpec(form: PolicyForm, old?: TieringPolicy): Record<string, unknown> {
-  const removed = Object.keys(old?.spec.selector ?? {}).map((key) => [key, null])
+/** An empty field takes its default. */
+export function policySpec(form: PolicyForm): Spec<'tiering-policy'> {
   const percent = (field: 'low_watermark' | 'high_watermark') => matches(field, form[field], /^(\d+)$/, '80').map(([digits]) => Number(digits))[0]
-  const spec = {
+  return {
     apply: form.apply,
-    selector: Object.fromEntries([...removed, ...matches('selector', form.selector, /^([^=]+)=(.*)$/, 'class=general')]) as object,
+    selector: Object.fromEntries(matches('selector', form.selector, /^([^=]+)=(.*)$/, 'class=general').map(([key = '', value = '']) => [key, value])),
     projects: splitList(form.projects),
-    pins: matches('pins', form.pins, /^(hot|warm|cold):([^=]+)=(.*)$/, 'hot:app=db').map(([tier, label, value]) => ({ tier, label, value })),
-    windows: matches('windows', form.windows, /^(\d\d:\d\d)-(\d\d:\d\d)$/, '22:00-06:00').map(([from, to]) => ({ from, to })),
+    pins: matches('pins', form.pins, /^(hot|warm|cold):([^=]+)=(.*)$/, 'hot:app=db').map(([tier, label = '', value = '']) => ({ tier: tier as Schemas['PoolTier'], label, value })),
+    windows: matches('windows', form.windows, /^(\d\d:\d\d)-(\d\d:\d\d)$/, '22:00-06:00').map(([from = '', to = '']) => ({ from, to })),
     time_zone: form.time_zone.trim() || undefined,
     low_watermark: percent('low_watermark'),
     high_watermark: percent('high_watermark'),
@@ -60,7 +61,11 @@ export function policySpec(form: PolicyForm, old?: TieringPolicy): Record<string
     archive_to: form.archive_to || undefined,
     archive_after: quantityField('spec.archive_after', form.archive_after, 'duration'),
   }
-  return old ? Object.fromEntries(Object.entries(spec).map(([key, value]) => [key, value ?? null])) : spec
+}
+
+export function policyPatch(form: PolicyForm, old: TieringPolicy): SpecPatch<'tiering-policy'> {
+  const spec = policySpec(form)
+  return { ...resetUndefined(spec), selector: replaceEntries(old.spec.selector, spec.selector) }
 }
 
 export function policyCommand({ name, apply, selector, projects, pins, windows, ...single }: PolicyForm): string {

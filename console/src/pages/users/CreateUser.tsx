@@ -1,6 +1,7 @@
 // The form for a new user, a person or a service.
 import { useState } from 'react'
-import { createUser, resetPassword } from '../../api/actions'
+import { resetPassword } from '../../api/actions'
+import { createObject } from '../../api/objects'
 import { useList } from '../../api/queries'
 import type { UserSpec } from '../../api/types'
 import { SelectField, TextField } from '../../components/form/Field'
@@ -19,7 +20,7 @@ export function CreateUser({ onClose }: { onClose: () => void }) {
   const organizations = useList('organization', '').data?.items ?? []
   const [url, setUrl] = useState<string>()
   const submit = async () => {
-    await createUser(name, spec)
+    await createObject('user', '', name, spec)
     if (spec.kind === 'service') onClose()
     else setUrl((await resetPassword(name)).url)
   }

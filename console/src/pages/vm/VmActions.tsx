@@ -2,6 +2,7 @@
 import { Link } from '@tanstack/react-router'
 import { ChevronDown, Monitor, Play, Square, SquareTerminal } from 'lucide-react'
 import { useState } from 'react'
+import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { Menu } from '../../components/Menu'
 import { verbsFor } from '../../components/state'
@@ -12,7 +13,7 @@ import { powerItems } from '../vms/powerItems'
 import { VmMenu } from '../vms/VmMenu'
 
 export function VmActions({ vm, onDeleted, onRenamed }: { vm: Vm; onDeleted: () => void; onRenamed: (name: string) => void }) {
-  const params = { project: vm.meta.project ?? 'default', name: vm.meta.name }
+  const params = { project: projectOf(vm), name: vm.meta.name }
   return (
     <>
       <PowerButton vm={vm} />

@@ -1,12 +1,13 @@
 // The events of one VM.
 import { useEvents } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { Empty, Loaded } from '../../components/Page'
 import { FilteredEvents } from '../events/EventsPage'
 
 export function VmEvents({ vm }: { vm: Vm }) {
-  const query = useEvents(vm.meta.project ?? 'default', `vm/${vm.meta.name}`)
+  const query = useEvents(projectOf(vm), `vm/${vm.meta.name}`)
   return (
     <Loaded query={query}>
       {(events) =>

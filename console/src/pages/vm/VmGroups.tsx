@@ -1,7 +1,8 @@
 // The placement groups that a VM belongs to.
 import { useState } from 'react'
-import { patchVm } from '../../api/actions'
+import { patchObject } from '../../api/objects'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { Checkbox } from '../../components/form/Checkbox'
 import { FormDialog } from '../../components/form/FormDialog'
@@ -10,7 +11,7 @@ import { ruleOf } from '../../components/vm/groupRule'
 
 export function VmGroups({ vm }: { vm: Vm }) {
   const [open, setOpen] = useState(false)
-  const groups = useList('group', vm.meta.project ?? 'default').data?.items ?? []
+  const groups = useList('group', projectOf(vm)).data?.items ?? []
   const memberOf = groups.filter((group) => vm.spec.groups.includes(group.meta.name))
   const change = (
     <button type="button" className="btn" disabled={groups.length === 0} onClick={() => setOpen(true)}>
@@ -36,7 +37,7 @@ function GroupsDialog({ vm, names, onClose }: { vm: Vm; names: string[]; onClose
   const [chosen, setChosen] = useState(vm.spec.groups)
   const toggle = (name: string, on: boolean) => setChosen((before) => (on ? [...before, name] : before.filter((item) => item !== name)))
   return (
-    <FormDialog title={`Placement groups of ${vm.meta.name}`} submit="Save" onSubmit={() => patchVm(vm, { spec: { groups: chosen } })} onClose={onClose}>
+    <FormDialog title={`Placement groups of ${vm.meta.name}`} submit="Save" onSubmit={() => patchObject('vm', vm, { spec: { groups: chosen } })} onClose={onClose}>
       {() => (
         <>
           {names.map((name) => (

@@ -1,6 +1,7 @@
 // The VM's overview tab: metrics, details, connection commands and recent tasks.
 import { Link } from '@tanstack/react-router'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Task, Vm } from '../../api/types'
 import { newestFirst } from '../../app/frame/drawerTasks'
 import { CommandLine, CopyText } from '../../components/Copy'
@@ -20,8 +21,8 @@ export function VmOverview({ vm }: { vm: Vm }) {
   return (
     <div className="grid gap-4 lg:grid-cols-2">
       <MetricCharts
-        path={`/v1/projects/${vm.meta.project ?? 'default'}/vms/${vm.meta.name}`} unknown={hasOnlyUserNetwork ? UNKNOWN : {}}
-        dashboard={`/p/${vm.meta.project ?? 'default'}/dashboards/vm?vm=${vm.meta.name}`}
+        path={`/v1/projects/${projectOf(vm)}/vms/${vm.meta.name}`} unknown={hasOnlyUserNetwork ? UNKNOWN : {}}
+        dashboard={`/p/${projectOf(vm)}/dashboards/vm?vm=${vm.meta.name}`}
       />
       <DetailsPanel vm={vm} />
       {!vm.spec.remote && <Connect vm={vm} />}
@@ -80,7 +81,7 @@ function Connect({ vm }: { vm: Vm }) {
 }
 
 function Disks({ vm }: { vm: Vm }) {
-  const project = vm.meta.project ?? 'default'
+  const project = projectOf(vm)
   const volumes = useList('volume', project).data?.items ?? []
   const disks = vm.spec.disks
   const { runtime } = vm.status
@@ -119,7 +120,7 @@ function Disks({ vm }: { vm: Vm }) {
 
 function LastTasks({ vm }: { vm: Vm }) {
   const now = useNow()
-  const all = useList('task', vm.meta.project ?? 'default').data?.items ?? []
+  const all = useList('task', projectOf(vm)).data?.items ?? []
   const tasks: Task[] = newestFirst(all.filter((task) => task.spec.target.uid === vm.meta.uid)).slice(0, 6)
   return (
     <Panel title="Recent tasks">

@@ -3,6 +3,7 @@ import { useQuery } from '@tanstack/react-query'
 import { Link } from '@tanstack/react-router'
 import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
+import { projectOf } from '../../api/refs'
 import type { Explanation, NodeFit, Vm } from '../../api/types'
 import { Loaded, Panel } from '../../components/Page'
 import { sentence } from '../../components/Problem'
@@ -12,7 +13,7 @@ import { VmGroups } from './VmGroups'
 const POLL_MS = 5000
 
 export function VmPlacement({ vm }: { vm: Vm }) {
-  const path = `${objectPath('vm', vm.meta.project ?? 'default', vm.meta.name)}/explain`
+  const path = `${objectPath('vm', projectOf(vm), vm.meta.name)}/explain`
   const query = useQuery({
     queryKey: ['explain', path, vm.meta.revision, vm.status.placement?.epoch],
     queryFn: ({ signal }) => request<Explanation>('GET', path, { signal }),

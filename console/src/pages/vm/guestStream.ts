@@ -1,5 +1,6 @@
 // Helpers for a guest console's WebSocket: the ticket URL and the reconnect backoff.
 import { openTicket } from '../../api/actions'
+import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 
 /** States in which a guest has a serial line and a screen. */
@@ -8,7 +9,7 @@ export function isReachable(vm: Vm): boolean {
 }
 
 export async function streamUrl(vm: Vm, stream: 'serial' | 'screen', extra: Record<string, string> = {}): Promise<string> {
-  const ticket = await openTicket(vm.meta.project ?? 'default', vm.meta.name, stream)
+  const ticket = await openTicket(projectOf(vm), vm.meta.name, stream)
   const url = new URL(ticket.url, window.location.href)
   url.protocol = window.location.protocol === 'https:' ? 'wss:' : 'ws:'
   for (const [key, value] of Object.entries(extra)) url.searchParams.set(key, value)

@@ -2,6 +2,7 @@
 import { useState } from 'react'
 import { cloneVm } from '../../api/actions'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { Checkbox } from '../../components/form/Checkbox'
 import { SelectField, TextField } from '../../components/form/Field'
@@ -10,7 +11,7 @@ import { NoLabels } from '../../components/form/restoreOptions'
 import { readyOf } from '../../components/vm/snapshots'
 
 export function CloneVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
-  const snapshots = readyOf(vm.meta.name, useList('snapshot', vm.meta.project ?? 'default').data?.items ?? [])
+  const snapshots = readyOf(vm.meta.name, useList('snapshot', projectOf(vm)).data?.items ?? [])
   const off = vm.spec.run === 'stopped' && ['stopped', 'failed'].includes(vm.status.state)
   const [name, setName] = useState('')
   const [snapshot, setSnapshot] = useState('')

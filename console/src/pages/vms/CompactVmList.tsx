@@ -1,5 +1,6 @@
 // A compact VM list for use inside other pages.
 import { Link } from '@tanstack/react-router'
+import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { bytes } from '../../components/format'
 import { StateMark } from '../../components/StateMark'
@@ -13,7 +14,7 @@ export function CompactVmList({ vms, beside }: { vms: Vm[]; beside: string }) {
           <span className="w-24 shrink-0">
             <StateMark state={vm.status.state} title={vm.status.reason} />
           </span>
-          <Link to="/p/$project/vms/$name" params={{ project: vm.meta.project ?? 'default', name: vm.meta.name }} className="min-w-0 flex-1 truncate font-medium hover:text-accent">
+          <Link to="/p/$project/vms/$name" params={{ project: projectOf(vm), name: vm.meta.name }} className="min-w-0 flex-1 truncate font-medium hover:text-accent">
             {vm.meta.name}
           </Link>
           {vm.meta.project !== beside && <span className="chip">project {vm.meta.project}</span>}

@@ -2,6 +2,7 @@
 import { useNavigate } from '@tanstack/react-router'
 import { useRef, useState } from 'react'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Image } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
@@ -12,7 +13,7 @@ import { MachineDetails } from './MachineDetails'
 
 export function CreateVmFromImage({ image, onClose }: { image: Image; onClose: () => void }) {
   const navigate = useNavigate()
-  const project = image.meta.project ?? 'default'
+  const project = projectOf(image)
   const taken = (useList('vm', project).data?.items ?? []).map((vm) => vm.meta.name)
   const was = image.status.content?.machine?.name ?? ''
   const [typed, setTyped] = useState('')

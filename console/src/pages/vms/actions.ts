@@ -1,7 +1,8 @@
 // Runs power and protection actions on VMs and reports failures.
-import { patchVm, vmVerb, type VmVerb } from '../../api/actions'
+import { vmVerb, type VmVerb } from '../../api/actions'
 import { forEachOf } from '../../api/batch'
 import { cacheObject } from '../../api/cache'
+import { patchObject } from '../../api/objects'
 import type { StopRequest, Vm } from '../../api/types'
 import { notify, notifyError } from '../../components/notices'
 
@@ -19,7 +20,7 @@ export async function runVerb(vms: readonly Vm[], verb: VmVerb, body?: StopReque
 /** Turns deletion protection on or off. */
 export async function protect(vm: Vm, on: boolean): Promise<void> {
   try {
-    cacheObject('vm', await patchVm(vm, { spec: { protected: on } }))
+    cacheObject('vm', await patchObject('vm', vm, { spec: { protected: on } }))
   } catch (error) {
     notifyError(`Cannot change ${vm.meta.name}`, error)
   }

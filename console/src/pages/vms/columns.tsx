@@ -1,6 +1,7 @@
 // The columns of the VM list.
 import { Link } from '@tanstack/react-router'
 import { Play, Square, SquareTerminal } from 'lucide-react'
+import { projectOf } from '../../api/refs'
 import type { PortForward, Vm } from '../../api/types'
 import { ageColumn, Dash, Labels } from '../../components/cells'
 import { CopyText } from '../../components/Copy'
@@ -42,7 +43,7 @@ function NameCell({ vm }: { vm: Vm }) {
   return (
     <>
       <Link
-        to="/p/$project/vms/$name" params={{ project: vm.meta.project ?? 'default', name: vm.meta.name }}
+        to="/p/$project/vms/$name" params={{ project: projectOf(vm), name: vm.meta.name }}
         className="block truncate leading-4.5 font-medium hover:text-accent"
       >
         {vm.meta.name}
@@ -94,7 +95,7 @@ function RowActions({ vm }: { vm: Vm }) {
         </button>
       )}
       <Link
-        to="/p/$project/vms/$name/$tab" params={{ project: vm.meta.project ?? 'default', name, tab: 'serial' }}
+        to="/p/$project/vms/$name/$tab" params={{ project: projectOf(vm), name, tab: 'serial' }}
         className={`${button} max-md:hidden ${supports(vm, 'console') ? '' : 'invisible'}`} aria-label={`Serial console of ${name}`} title="Serial console"
       >
         <SquareTerminal size={15} aria-hidden="true" />

@@ -2,13 +2,14 @@
 import { useState } from 'react'
 import { attach } from '../../api/actions'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { DiskBus, Volume } from '../../api/types'
 import { SelectField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { BusField } from '../../components/vm/BusField'
 
 export function AttachDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
-  const project = volume.meta.project ?? 'default'
+  const project = projectOf(volume)
   const vms = useList('vm', project).data?.items ?? []
   const node = volume.status.location?.node
   const near = vms.filter((vm) => vm.status.state !== 'deleting' && vm.status.placement?.node === node)

@@ -1,8 +1,9 @@
 // Resizes a volume and sets its I/O limits, also while its VM is running.
 import { SlidersHorizontal } from 'lucide-react'
 import { useState } from 'react'
-import { patchVolume } from '../../api/actions'
+import { patchLatestSpec } from '../../api/objects'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Volume } from '../../api/types'
 import { TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
@@ -40,7 +41,7 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
     const increase = /^\s*\+(.+)/.exec(size)?.[1]
     const given = quantityField('spec.size', increase ?? size, 'storage')
     const newSize = increase ? had + (given ?? 0) : given
-    await patchVolume(volume, {
+    await patchLatestSpec('volume', projectOf(volume), volume.meta.name, {
       size: newSize === had ? undefined : newSize,
       limits: {
         iops: readIops(iops),

@@ -3,6 +3,7 @@ import { Copy } from 'lucide-react'
 import { useState } from 'react'
 import { createVolume } from '../../api/actions'
 import { useList } from '../../api/queries'
+import { projectOf } from '../../api/refs'
 import type { Volume } from '../../api/types'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
@@ -22,7 +23,7 @@ export function CloneButton({ volume }: { volume: Volume }) {
 }
 
 function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () => void }) {
-  const project = volume.meta.project ?? 'default'
+  const project = projectOf(volume)
   const vm = volume.status.attachment?.vm
   const snapshots = readyOf(vm, useList('snapshot', project).data?.items ?? [])
   const [name, setName] = useState('')

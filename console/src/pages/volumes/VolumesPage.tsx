@@ -4,7 +4,7 @@ import { Link2, Unlink } from 'lucide-react'
 import { useState } from 'react'
 import { detach } from '../../api/actions'
 import { useList } from '../../api/queries'
-import { refOf } from '../../api/refs'
+import { projectOf, refOf } from '../../api/refs'
 import type { Volume } from '../../api/types'
 import { useProject } from '../../app/project'
 import { ageColumn, Dash, nameColumn } from '../../components/cells'
@@ -17,14 +17,14 @@ import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
+import { ExportVolumeButton } from '../exports/ExportVolume'
+import { TieringButton } from '../tiering/VolumeTiering'
 import { AttachDialog } from './AttachDialog'
+import { ChangeButton } from './ChangeVolume'
 import { CloneButton } from './CloneVolume'
 import { CreateVolume } from './CreateVolume'
-import { ChangeButton } from './ChangeVolume'
 import { MoveButton } from './MoveVolume'
-import { ExportVolumeButton } from '../exports/ExportVolume'
 import { snapshotCounts } from './snapshots'
-import { TieringButton } from '../tiering/VolumeTiering'
 
 const columns = (snapshots: (volume: string) => number): Column<Volume>[] => [
   {
@@ -65,7 +65,7 @@ function AttachedTo({ volume }: { volume: Volume }) {
   const { vm, leaving } = volume.status.attachment ?? {}
   if (!vm) return <Dash />
   return (
-    <Link to="/p/$project/vms/$name" params={{ project: volume.meta.project ?? 'default', name: vm }} className="link">
+    <Link to="/p/$project/vms/$name" params={{ project: projectOf(volume), name: vm }} className="link">
       {vm}
       {leaving && <span className="text-dim"> (detaching)</span>}
     </Link>
@@ -75,7 +75,7 @@ function AttachedTo({ volume }: { volume: Volume }) {
 function Actions({ volume }: { volume: Volume }) {
   const [attaching, setAttaching] = useState(false)
   const { name } = volume.meta
-  const project = volume.meta.project ?? 'default'
+  const project = projectOf(volume)
   const vm = volume.status.attachment?.vm
   const button = 'btn btn-quiet btn-icon h-7 w-7'
   const detachFrom = (from: string) => {

@@ -1,6 +1,7 @@
 // A VM's CD-ROM drives and the ISO images in them.
 import { Plus, Trash2 } from 'lucide-react'
 import { useList } from '../../../api/queries'
+import { projectOf } from '../../../api/refs'
 import type { Cdrom, Vm } from '../../../api/types'
 import { SelectField } from '../../../components/form/Field'
 import { errorAt } from '../../../components/form/FormDialog'
@@ -39,7 +40,7 @@ function toDrive({ name, image }: CdromsForm['drives'][number]): Cdrom {
 }
 
 function Fields({ form, set, problem, vm }: FormProps<CdromsForm> & { vm: Vm }) {
-  const images = useList('image', vm.meta.project ?? 'default').data?.items ?? []
+  const images = useList('image', projectOf(vm)).data?.items ?? []
   const isos = images.filter((image) => image.status.content?.kind === 'iso').map((image) => image.meta.name)
   const taken = [...form.drives.map((drive) => drive.name), ...vm.spec.disks.map((disk) => disk.name)]
   const add = () => {

@@ -4,6 +4,7 @@ import { Link2, Unlink } from 'lucide-react'
 import { useState } from 'react'
 import { attach, detach } from '../../../api/actions'
 import { useList } from '../../../api/queries'
+import { projectOf } from '../../../api/refs'
 import type { DiskBus, Vm, Volume } from '../../../api/types'
 import { SelectField } from '../../../components/form/Field'
 import { errorAt, FormDialog } from '../../../components/form/FormDialog'
@@ -17,7 +18,7 @@ import { ChangeButton } from '../../volumes/ChangeVolume'
 
 export function Disks({ vm }: { vm: Vm }) {
   const [attaching, setAttaching] = useState(false)
-  const volumes = useList('volume', vm.meta.project ?? 'default').data?.items ?? []
+  const volumes = useList('volume', projectOf(vm)).data?.items ?? []
   const disks = vm.spec.disks
   return (
     <Panel
@@ -42,7 +43,7 @@ export function Disks({ vm }: { vm: Vm }) {
 }
 
 function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][number]; volume: Volume | undefined }) {
-  const project = vm.meta.project ?? 'default'
+  const project = projectOf(vm)
   const name = disk.volume
   const detachDisk = () => {
     if (name) detach(project, vm.meta.name, name).catch((error: unknown) => notifyError(`Cannot detach ${name}`, error))
@@ -75,7 +76,7 @@ function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][numb
 }
 
 function AttachVolume({ vm, volumes, onClose }: { vm: Vm; volumes: Volume[]; onClose: () => void }) {
-  const project = vm.meta.project ?? 'default'
+  const project = projectOf(vm)
   const node = vm.status.placement?.node
   const free = volumes.filter((volume) => !volume.status.attachment && volume.status.state === 'ready' && (!node || !volume.status.location || volume.status.location.node === node))
   const [chosen, setChosen] = useState('')

@@ -1,6 +1,7 @@
 // A VM's network interfaces and the ports that the host forwards to them.
 import { Plus, Trash2 } from 'lucide-react'
 import { useList } from '../../../api/queries'
+import { projectOf } from '../../../api/refs'
 import type { Nic, Vm } from '../../../api/types'
 import { CopyText } from '../../../components/Copy'
 import { SelectField, TextField } from '../../../components/form/Field'
@@ -30,7 +31,7 @@ const DEFAULT_NAME = 'user'
 export function Nics({ vm }: { vm: Vm }) {
   const nics = vm.spec.nics ?? []
   return (
-    <Section title="Network" vm={vm} initial={initialForm} read={read} fields={(props) => <Fields {...props} project={vm.meta.project ?? 'default'} />}>
+    <Section title="Network" vm={vm} initial={initialForm} read={read} fields={(props) => <Fields {...props} project={projectOf(vm)} />}>
       <ul className="space-y-2">
         {nics.map((nic, index) => (
           <li key={index} className="flex flex-wrap gap-x-3">

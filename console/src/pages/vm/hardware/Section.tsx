@@ -2,9 +2,9 @@
 // overwritten.
 import { Pencil } from 'lucide-react'
 import { useEffect, useRef, useState, type ReactNode } from 'react'
-import { patchVm } from '../../../api/actions'
 import { cacheObject } from '../../../api/cache'
 import { asProblem, Problem } from '../../../api/client'
+import { patchObject } from '../../../api/objects'
 import type { Vm, VmPatch } from '../../../api/types'
 import { Panel } from '../../../components/Page'
 import { ProblemBox } from '../../../components/Problem'
@@ -82,7 +82,7 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
     setBusy(true)
     setProblem(undefined)
     try {
-      cacheObject('vm', await patchVm(base, patch))
+      cacheObject('vm', await patchObject('vm', base, patch))
       onClose()
     } catch (error) {
       setProblem(asProblem(error))

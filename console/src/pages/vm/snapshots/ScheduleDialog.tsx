@@ -1,6 +1,6 @@
 // The form for a VM's schedule of snapshots.
 import { useState } from 'react'
-import { patchVm } from '../../../api/actions'
+import { patchObject } from '../../../api/objects'
 import type { Vm } from '../../../api/types'
 import { CommandLine } from '../../../components/Copy'
 import { TextField } from '../../../components/form/Field'
@@ -17,7 +17,7 @@ export function ScheduleDialog({ vm, onClose }: { vm: Vm; onClose: () => void })
   const invalid = invalidField(fields)
   const set = (name: keyof typeof fields, text: string) => setFields({ ...fields, [name]: text })
   return (
-    <FormDialog title={`Snapshot schedule for ${vm.meta.name}`} submit="Save" disabled={invalid !== undefined} onSubmit={() => patchVm(vm, { spec: { snapshots: schedule } })} onClose={onClose}>
+    <FormDialog title={`Snapshot schedule for ${vm.meta.name}`} submit="Save" disabled={invalid !== undefined} onSubmit={() => patchObject('vm', vm, { spec: { snapshots: schedule } })} onClose={onClose}>
       {(problem) => (
         <>
           <p className="text-dim">How many snapshots to keep for each interval. A new one replaces the oldest. Manual snapshots are never deleted.</p>

@@ -2,7 +2,7 @@
 import { Camera, CornerDownRight, History } from 'lucide-react'
 import { useState } from 'react'
 import { useList } from '../../../api/queries'
-import { refOf } from '../../../api/refs'
+import { projectOf, refOf } from '../../../api/refs'
 import type { Vm } from '../../../api/types'
 import { Age, Labels } from '../../../components/cells'
 import { CommandLine } from '../../../components/Copy'
@@ -18,7 +18,7 @@ import { TakeSnapshot } from './TakeSnapshot'
 import { currentOf, treeOf, type Branch } from './tree'
 
 export function VmSnapshots({ vm }: { vm: Vm }) {
-  const query = useList('snapshot', vm.meta.project ?? 'default')
+  const query = useList('snapshot', projectOf(vm))
   const [taking, setTaking] = useState(false)
   const take = (
     <button type="button" className="btn btn-primary" onClick={() => setTaking(true)}>
